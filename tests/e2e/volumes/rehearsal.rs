@@ -53,6 +53,8 @@ fn second_writer_needs_a_choice(
 ) -> Result<()> {
     let prune = format!("{SCHEDULE} prune-snapshots -y");
     copy.run(restore)?;
+    copy.says(&format!("! {prune}"), &["still running", "--writer"])?;
+    let prune = format!("{prune} $({prune} 2>&1 | grep -o -e '--writer [0-9a-z]*')");
     copy.says(&format!("! {prune}"), &["no complete snapshot of its own"])?;
     copy.run(&format!("{SCHEDULE} run"))?;
     empty.says(

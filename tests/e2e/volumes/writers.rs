@@ -135,7 +135,6 @@ fn recover(copy: &Operator<'_>, offsite: &str) -> Result<()> {
 }
 
 fn clusters_keep_apart(production: &Operator<'_>, copy: &Operator<'_>) -> Result<()> {
-    production.run("orchctl volume backup blog")?;
     copy.run(&format!(
         "{}; orchctl volume backup shop_rows",
         write("test")

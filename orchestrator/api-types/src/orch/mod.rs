@@ -54,7 +54,7 @@ pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use sleep::{Sleep, SleepPhase};
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{
-    LostVolume, SkippedVolume, SurvivingCopy, VerifiedSnapshot, Volume, VolumeBackup,
-    VolumeChanged, VolumeCopy, VolumeLoss, VolumeOperation, VolumeOutcome, VolumeRecovery,
-    VolumeSnapshot, VolumeSnapshots, VolumeVerification, Volumes,
+    LostVolume, PruneVolumeSnapshots, SkippedVolume, SurvivingCopy, VerifiedSnapshot, Volume,
+    VolumeBackup, VolumeChanged, VolumeCopy, VolumeLoss, VolumeOperation, VolumeOutcome,
+    VolumeRecovery, VolumeSnapshot, VolumeSnapshots, VolumeVerification, Volumes,
 };

@@ -1,6 +1,6 @@
 //! The volumes of the whole cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -205,6 +205,14 @@ pub struct VolumeSnapshots {
     pub doubts: BTreeMap<String, String>,
     /// The repositories that could not be read.
     pub errors: Vec<String>,
+}
+
+/// The body of `POST /orch/volume-snapshots/prune`, unless that is a dry run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct PruneVolumeSnapshots {
+    /// The whole IDs of the snapshots that may be deleted, by their repository's secret.
+    pub snapshots: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A snapshot of a volume in a restic repository.

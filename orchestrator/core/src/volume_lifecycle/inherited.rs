@@ -1,6 +1,8 @@
 //! Decides which snapshots of other writers `volume prune-snapshots` deletes.
 
-use super::{defaults, history};
+use std::collections::BTreeSet;
+
+use super::defaults;
 use crate::ids::ClusterId;
 use crate::objects::writer::Writer;
 use crate::snapshots::{Catalog, Relation, VolumeSnapshot};
@@ -8,18 +10,20 @@ use crate::store::State;
 
 /// The snapshots that a user wants deleted.
 #[derive(Debug, Clone, Default)]
-pub struct Selection {
+pub struct Selection<'a> {
     /// By default all volumes.
-    pub volume: Option<String>,
-    /// By default the cluster's predecessors.
+    pub volume: Option<&'a str>,
+    /// Required if there is anything to delete: only the user knows that a writer is gone.
     pub writer: Option<ClusterId>,
+    /// The whole IDs that the user has seen and confirmed. `None` for a dry run.
+    pub confirmed: Option<&'a BTreeSet<String>>,
 }
 
 /// The selected snapshots, except those that a restore would take or needs.
 pub fn removable<'a>(
     state: &State,
     catalog: &'a Catalog,
-    selection: &Selection,
+    selection: &Selection<'_>,
 ) -> Result<Vec<&'a VolumeSnapshot>, String> {
     let own = state.cluster().ok_or("there is no cluster")?.writer();
     if state.is_rehearsal() {
@@ -29,8 +33,8 @@ pub fn removable<'a>(
         return Err("that writer is this cluster, whose retention rules apply".to_owned());
     }
     catalog.gap().map_or(Ok(()), Err)?;
-    if selection.writer.is_none() {
-        refuse_running_predecessor(&own, catalog)?;
+    if let Some(writer) = &selection.writer {
+        refuse_unrelated(&own, catalog, writer)?;
     }
     let mut removable = Vec::new();
     for name in catalog.volumes() {
@@ -39,16 +43,13 @@ pub fn removable<'a>(
             .operations_of(name)
             .any(|operation| !operation.choices().is_empty())
             || record.is_some_and(|record| record.is_being_read);
-        if is_read || selection.volume.iter().any(|wanted| wanted != name) {
+        if is_read || selection.volume.is_some_and(|wanted| wanted != name) {
             continue;
         }
         let viewpoint = defaults::viewpoint(state, name);
-        let default = viewpoint.best(catalog).filter(|best| {
-            let is_given_up = selection.volume.is_some()
-                && record.is_none()
-                && history::was_removed(state, name, &best.summary());
-            viewpoint.relation(best) != Relation::Descendant && !is_given_up
-        });
+        let default = viewpoint
+            .best(catalog)
+            .filter(|best| viewpoint.relation(best) != Relation::Descendant);
         removable.extend(catalog.of(name).iter().filter(|snapshot| {
             let is_selected = match &selection.writer {
                 Some(writer) => snapshot.writer() == Some(writer),
@@ -56,24 +57,46 @@ pub fn removable<'a>(
             };
             let mut pinned = record.into_iter().flat_map(|record| record.pinned());
             is_selected
+                && selection
+                    .confirmed
+                    .is_none_or(|ids| ids.contains(&snapshot.id))
                 && default != Some(*snapshot)
                 && !pinned.any(|id| snapshot.id.starts_with(id))
         }));
     }
+    if selection.writer.is_none() && !removable.is_empty() {
+        return Err(ask_for_writer(&removable));
+    }
     Ok(removable)
 }
 
-/// In a rehearsal without the flag, the inherited snapshots are production's.
-fn refuse_running_predecessor(own: &Writer, catalog: &Catalog) -> Result<(), String> {
-    let mut snapshots = catalog.volumes().flat_map(|name| catalog.of(name));
-    let running = snapshots.find_map(|snapshot| {
-        let writer = snapshot.writer()?;
-        (snapshot.time > own.forks.get(own.generation_of(writer)?)?.at).then_some(writer.as_str())
-    });
-    running.map_or(Ok(()), |writer| {
-        Err(format!(
-            "writer {writer:.12} has made backups since this cluster was restored from it, and \
-             may still need them. If it is gone for good, name it with --writer"
-        ))
-    })
+fn refuse_unrelated(own: &Writer, catalog: &Catalog, writer: &ClusterId) -> Result<(), String> {
+    let snapshots = catalog.volumes().flat_map(|name| catalog.of(name));
+    // A node of 0.5.0 does not tag the cluster, so one snapshot with the tag is enough.
+    let clusters = BTreeSet::from_iter(
+        snapshots
+            .filter(|snapshot| snapshot.writer() == Some(writer))
+            .flat_map(|snapshot| &snapshot.cluster),
+    );
+    if clusters.is_empty() || clusters.contains(&own.cluster) || own.generation_of(writer).is_some()
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "writer {:.12} belongs to an unrelated cluster. If that is gone for good, use \"restic \
+         forget\"",
+        writer.as_str()
+    ))
+}
+
+/// In a rehearsal without the flag, the inherited snapshots are production's, and a repository
+/// cannot show whether that is still running.
+fn ask_for_writer(inherited: &[&VolumeSnapshot]) -> String {
+    let writers = inherited.iter().filter_map(|snapshot| snapshot.writer());
+    let flags = BTreeSet::from_iter(writers.map(|id| format!("--writer {:.12}", id.as_str())));
+    format!(
+        "the cluster that this one was restored from may still need them. If it is gone for \
+         good, name it with {}",
+        Vec::from_iter(flags).join(" or ")
+    )
 }

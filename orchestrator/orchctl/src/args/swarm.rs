@@ -235,7 +235,7 @@ pub enum BackupScheduleCommand {
     },
     /// Remove the inherited snapshots, to which retention does not apply
     PruneSnapshots {
-        /// Remove those of this writer instead, even if it is another copy of the swarm
+        /// The writer whose snapshots to remove, which may also be another copy of the swarm
         #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
         writer: Option<String>,
         /// Do not prompt for confirmation

@@ -193,7 +193,7 @@ pub struct VolumePruneSnapshots {
     /// The secret that describes the repository [default: all that services and backups name]
     #[arg(long, value_name = "SECRET")]
     pub from: Option<String>,
-    /// Delete this writer's backups instead, such as those of a rehearsal
+    /// The writer whose backups to delete, which must be gone for good; omit it to see the IDs
     #[arg(long, value_name = "ID")]
     pub writer: Option<String>,
     /// Do not ask for confirmation

@@ -19,7 +19,7 @@ use crate::context::Api;
 use crate::convert::snapshots::row;
 use crate::error::ApiError;
 use crate::peers::call;
-use crate::wire::extract::Params;
+use crate::wire::extract::{JsonBody, Params};
 
 /// `POST` with a [`Deletion`]. Only managers can call it.
 pub(super) const NODE_PATH: &str = "/orch/node-snapshots/forget";
@@ -34,13 +34,19 @@ pub(super) struct Deletion {
 }
 
 /// `POST /orch/volume-snapshots/prune?name=&repository=&writer=&dry-run=`. Returns the snapshots
-/// that it has deleted, or would delete.
+/// that it has deleted, or would delete. It deletes only those that the body lists.
 pub(super) async fn prune(
     State(api): State<Api>,
     params: Params,
+    JsonBody(body): JsonBody,
 ) -> Result<Json<orch::VolumeSnapshots>, ApiError> {
     let given = |key| Some(params.text(key)).filter(|text| !text.is_empty());
     let (manager, is_dry_run) = (api.manager()?, params.truth("dry-run")?);
+    let mut request = match is_dry_run {
+        true => orch::PruneVolumeSnapshots::default(),
+        false => serde_json::from_value(body)
+            .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))?,
+    };
     let mut readings = read_all(&api, &manager, given("name"), given("repository")).await;
     if let Some((_, error)) = readings.errors.pop_first() {
         return Err(ApiError::unavailable(error));
@@ -50,13 +56,19 @@ pub(super) async fn prune(
         .repositories
         .retain(|contents| locations.insert(contents.location));
     let writer = given("writer").map(|prefix| find_writer(&readings.repositories, prefix));
-    let selection = Selection {
-        volume: given("name").map(str::to_owned),
-        writer: writer.transpose().map_err(ApiError::bad_request)?,
-    };
+    let writer = writer.transpose().map_err(ApiError::bad_request)?;
     let (state, mut plans) = (manager.state(), Vec::new());
     let refuse = |why| ApiError::bad_request(format!("cannot delete these snapshots: {why}"));
     for contents in &readings.repositories {
+        let ids = request
+            .snapshots
+            .remove(&contents.secret)
+            .unwrap_or_default();
+        let selection = Selection {
+            volume: given("name"),
+            writer: writer.clone(),
+            confirmed: (!is_dry_run).then_some(&ids),
+        };
         let doomed = removable(&state, &contents.catalog, &selection).map_err(refuse)?;
         let repository = read_repository(&state, &contents.secret).map_err(refuse)?;
         let deletion = Deletion {

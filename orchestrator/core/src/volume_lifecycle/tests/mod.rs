@@ -7,6 +7,7 @@ mod backups;
 mod first_backup;
 mod history;
 mod holder;
+mod inherited;
 mod moves;
 mod ownership;
 mod pairs;

@@ -10,7 +10,6 @@ use crate::problems::{Kind, of_volume};
 use crate::snapshots::{self, Catalog, Listed, Retention, Upload, Viewpoint};
 use crate::store::State;
 use crate::volume_lifecycle::defaults::{self, Contents};
-use crate::volume_lifecycle::inherited::{Selection, removable};
 use crate::volume_lifecycle::recovery_plan::Plan;
 use crate::volume_lifecycle::{read_repository, report};
 
@@ -366,25 +365,6 @@ fn recovery_brings_back_what_the_state_lacks_but_not_what_a_user_has_removed() {
         &plan.skipped["occupied"].reason,
         &["volume restore --from offsite"],
     );
-}
-
-#[test]
-fn inherited_snapshots_are_removable_except_the_default_and_those_of_a_running_cluster() {
-    let mut site = Site::new();
-    let before = site.bench.state.clone();
-    site.deploy("db", &["data"], &[]);
-    site.work();
-    site.back_up("data");
-    site.work();
-    let count = |site: &Site| {
-        removable(&site.bench.state, &site.catalog(), &Selection::default()).map(|all| all.len())
-    };
-    assert_eq!(count(&site), Ok(0));
-    site.go_back_to(before);
-    assert_eq!(count(&site), Ok(1));
-    site.bench.run_for(1);
-    site.listed[2].time = site.bench.now;
-    assert_says(&count(&site).unwrap_err(), &["may still need them"]);
 }
 
 #[test]

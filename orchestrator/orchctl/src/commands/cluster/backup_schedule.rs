@@ -1,5 +1,7 @@
 //! `swarm backup-schedule ...`
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::{
@@ -83,7 +85,17 @@ async fn prune(client: &Client, writer: Option<&str>, yes: bool) -> Result<()> {
             doomed.iter().all(|other| other.writer == first.writer),
             "writer {id} is ambiguous: give more of its ID"
         ),
-        (Some(_), None) => {}
+        // In a rehearsal without the flag, the inherited snapshots are production's.
+        (Some(_), None) => {
+            let flags = doomed
+                .iter()
+                .map(|snapshot| format!("--writer {:.12}", snapshot.writer));
+            bail!(
+                "nothing was removed: if this swarm was restored from one that is still running, \
+                 that needs the inherited snapshots. Otherwise, name their writer with {}",
+                Vec::from_iter(BTreeSet::from_iter(flags)).join(" or ")
+            )
+        }
     }
     list(&doomed, None, false)?;
     let question = "Remove these snapshots for good? Their swarm must no longer need them. [y/N] ";

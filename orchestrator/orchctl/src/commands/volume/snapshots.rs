@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
-use orch_api_types::orch::VolumeSnapshots;
+use orch_api_types::orch::{PruneVolumeSnapshots, VolumeSnapshots};
 
 use crate::args::{VolumePruneSnapshots, VolumeSnapshotsArgs};
 use crate::client::Client;
@@ -39,17 +39,15 @@ pub(super) async fn list(client: &Client, args: &VolumeSnapshotsArgs) -> Result<
 }
 
 pub(super) async fn prune(client: &Client, args: &VolumePruneSnapshots) -> Result<()> {
-    let request = async |is_dry_run: bool| {
+    let request = || {
         client
             .post_orch("/volume-snapshots/prune")
             .query("name", args.name.as_deref().unwrap_or_default())
             .query("repository", args.from.as_deref().unwrap_or_default())
             .query("writer", args.writer.as_deref().unwrap_or_default())
-            .query("dry-run", &is_dry_run.to_string())
-            .json::<VolumeSnapshots>()
-            .await
     };
-    let doomed = request(true).await?.snapshots;
+    let plan: VolumeSnapshots = request().query("dry-run", "true").json().await?;
+    let doomed = plan.snapshots;
     if doomed.is_empty() {
         let reason = "No snapshot can be deleted. Those that a restore would take always stay.";
         return Ok(output::line(reason)?);
@@ -60,7 +58,15 @@ pub(super) async fn prune(client: &Client, args: &VolumePruneSnapshots) -> Resul
         args.yes || input::agreed("Delete these snapshots for good? [y/N] ")?,
         "nothing was deleted: answer with y, or pass --yes"
     );
-    let deleted = request(false).await?;
+    let mut confirmed = PruneVolumeSnapshots::default();
+    for snapshot in doomed {
+        let ids = confirmed.snapshots.entry(snapshot.repository).or_default();
+        ids.insert(snapshot.id);
+    }
+    let deleted: VolumeSnapshots = request().body(&confirmed)?.json().await?;
     output::line(&format!("Deleted snapshots: {}", deleted.snapshots.len()))?;
+    if deleted.errors.is_empty() && deleted.snapshots.len() < rows.len() {
+        output::diagnostic("The others are now needed for a restore, or were already gone.");
+    }
     fail_with(deleted.errors)
 }
