@@ -8,6 +8,7 @@ mod encode;
 mod messages;
 mod publication;
 mod resume;
+mod retention;
 mod sessions;
 #[cfg(test)]
 mod tests;

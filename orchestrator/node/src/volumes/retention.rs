@@ -3,7 +3,7 @@
 //! That needs the repository's exclusive lock, which any backup denies, and can take hours. It is
 //! therefore no part of the operation, and holds up no move. If orchd restarts, the next backup
 //! asks again. Only the prune takes long, so that is done about once a day. Restores go first:
-//! retention waits for them, and is interrupted by them.
+//! retention waits for those that it could disturb, and is interrupted by them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ use anyhow::Result;
 use orch_core::dispatch::Assignment;
 use orch_core::ids::ClusterId;
 use orch_core::objects::Repository;
-use orch_core::objects::operation::{OperationKind, VolumeReport};
+use orch_core::objects::operation::VolumeReport;
 use orch_core::objects::repository::Location;
 use orch_core::snapshots::{Catalog, Retention};
 use tokio::sync::Notify;
@@ -151,17 +151,6 @@ impl Volumes {
         }
     }
 
-    fn may_delete(&self, assignment: &Assignment, name: &str, retention: &Retention) -> bool {
-        let is_restoring = assignment.operations.values().any(|operation| {
-            operation.kind() == OperationKind::Restore && operation.worker == self.node
-        });
-        !is_restoring
-            && assignment
-                .volumes
-                .get(name)
-                .is_some_and(|record| retention.is_due(record))
-    }
-
     async fn serve_requests(&self, target: &Target) {
         // A backup makes its request just before the leader records it.
         let asked = self.retention.waiting(target);
@@ -173,17 +162,25 @@ impl Volumes {
         timeout(FIRST_RETRY, recorded).await.ok();
         let _job = self.jobs.backups.acquire().await;
         let (began, mut due) = (Instant::now(), self.retention.waiting(target));
-        due.retain(|name, retention| self.may_delete(&self.assignment(), name, retention));
+        let location = target.repository.location();
+        let unused = self.retention.unused_data(&location, began);
+        let pruned = (unused == UnusedData::Prune).then_some(location);
+        let may_delete = |assignment: &Assignment, name: &str, retention: &Retention| {
+            let record = assignment.volumes.get(name);
+            record.is_some_and(|record| retention.is_due(record))
+                && !assignment.retention_disturbs_restore(&self.node, name, pruned)
+        };
+        due.retain(|name, retention| may_delete(&self.assignment(), name, retention));
         if due.is_empty() {
             return;
         }
         let mut permitted = due.clone();
         permitted.retain(|name, _| self.has_lease(name));
-        let deleting = self.delete_expired(target, &permitted);
+        let deleting = self.delete_expired(target, &permitted, unused);
         let interrupted = self.until(|next| {
             permitted
                 .iter()
-                .any(|(name, retention)| !self.may_delete(next, name, retention))
+                .any(|(name, retention)| !may_delete(next, name, retention))
         });
         let error = tokio::select! {
             biased;
@@ -218,6 +215,7 @@ impl Volumes {
         &self,
         target: &Target,
         due: &BTreeMap<String, Retention>,
+        unused: UnusedData,
     ) -> Result<()> {
         let restic = Restic::new(&self.options, target.repository.clone()).await?;
         let catalog = Catalog::new(&restic.snapshots(&[]).await?, Vec::new());
@@ -229,7 +227,6 @@ impl Volumes {
         }
         let expired = catalog.with_receipts(&doomed);
         let (location, now) = (target.repository.location(), Instant::now());
-        let unused = self.retention.unused_data(&location, now);
         restic.forget(&expired, unused, Duration::ZERO).await?;
         if unused == UnusedData::Prune && !expired.is_empty() {
             self.retention.pruned_at().insert(location, now);

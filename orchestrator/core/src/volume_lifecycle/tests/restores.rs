@@ -284,6 +284,24 @@ fn retention_spares_the_recorded_backup_beside_one_that_the_leader_has_not_recor
 }
 
 #[test]
+fn restore_holds_up_only_the_retention_of_its_volume_and_a_prune_of_its_repository() {
+    let mut site = database();
+    site.restore("data", None);
+    let (state, node) = (&site.bench.state, site.bench.operation().worker.clone());
+    let assignment = crate::dispatch::assignment(state, &node).unwrap();
+    for (volume, secret, expected) in [
+        ("data", None, true),
+        ("other", None, false),
+        ("other", Some("offsite"), true),
+        ("other", Some("archive"), false),
+    ] {
+        let pruned = secret.map(|name| read_repository(state, name).unwrap().location());
+        let waits = assignment.retention_disturbs_restore(&node, volume, pruned);
+        assert_eq!(waits, expected, "{volume}, {secret:?}");
+    }
+}
+
+#[test]
 fn backup_to_another_repository_has_no_retention() {
     let mut site = database();
     let (name, repository) = ("data".to_owned(), Some("archive".to_owned()));
