@@ -60,6 +60,17 @@ fn log_in(host: Host) -> Result<()> {
     })
 }
 
+/// Builds [`IMAGE`] with BuildKit. containerd's store would push an imported image as a bare OCI
+/// manifest, for which engines report no platform.
+fn build(host: Host) -> Result<()> {
+    let context = host.state().join("registry/private");
+    lab::projects::enable_plugins(&context)?;
+    fs::write(context.join("Dockerfile"), "FROM busybox:1.35\n")?;
+    let docker = lab::docker(host, Daemon::Engine).env("DOCKER_CONFIG", context.join(".docker"));
+    let build = docker.words("build --quiet --tag").arg(IMAGE);
+    build.arg(&context).ok().map(drop)
+}
+
 /// Checks that users see the progress while a large image is pulled over a slow line.
 fn show_progress(stage: &Stage, host: Host) -> Result<()> {
     const LARGE: &str = "127.0.0.1:5000/large:1";
@@ -102,7 +113,8 @@ fn node_pulls_images_with_the_users_login_only_if_with_registry_auth_is_given() 
         let n1 = stage.host(1)?;
         let _registry = start(n1, n1)?;
         log_in(n1)?;
-        for words in ["tag busybox:1.35", "push", "rmi"] {
+        build(n1)?;
+        for words in ["push", "rmi"] {
             let engine = docker(n1, Daemon::Engine).words(words);
             engine.arg(IMAGE).ok()?;
         }

@@ -60,6 +60,10 @@ fn containerd_store_keeps_built_pulled_and_pushed_images_apart() -> Result<()> {
     in_lab_with_faults(options, |stage| {
         let n1 = stage.host(1)?;
         let project = Project::copy(n1, "tests/e2e/compose/projects/site")?;
+        fs::write(
+            n1.path("/run/prelude.sh")?,
+            format!("REG={ADDRESS}{PRELUDE}"),
+        )?;
         let scene = Scene { stage, n1, project };
         scene.says("engine info", &["io.containerd.snapshotter"])?;
         let registry = start(n1, n1)?;
@@ -81,7 +85,7 @@ impl Scene<'_> {
     }
 
     fn run(&self, script: &str) -> Result<String> {
-        let script = format!("REG={ADDRESS}{PRELUDE}\n{script}");
+        let script = format!(". /run/prelude.sh; {script}");
         self.stage.typed(self.n1, &self.project, &script)
     }
 

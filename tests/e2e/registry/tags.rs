@@ -55,6 +55,8 @@ fn moved_tag_is_fetched_and_a_registry_outage_takes_no_service_down() -> Result<
 fn compose_deploys_a_moved_tag_only_after_a_pull() -> Result<()> {
     in_swarm(1, |stage: &Stage| {
         let n1 = stage.host(1)?;
+        // The other scenarios with a registry have containerd's store.
+        lab::switch_image_store(n1)?;
         let _registry = start(n1, n1)?;
         log_in(n1)?;
         let (scene, project) = (
