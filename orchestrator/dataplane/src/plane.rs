@@ -11,6 +11,7 @@ mod name_server;
 mod own_container;
 mod policy;
 mod readings;
+mod reuse;
 mod sync;
 mod trial;
 
@@ -139,6 +140,10 @@ impl DataPlane {
     /// When the host lacks something that [`crate::doctor`] checks, or the node's address is not an
     /// address of this host.
     pub async fn open(config: Config) -> Result<Self, Error> {
+        Self::open_with(config, None).await
+    }
+
+    async fn open_with(config: Config, loaded: Option<aya::Ebpf>) -> Result<Self, Error> {
         realtime::check()?;
         let node = config.node_address;
         let pins = Pins::open(&config.bpf_dir)?;
@@ -151,8 +156,11 @@ impl DataPlane {
         if let Some(refusal) = restored.failure {
             return Err(refusal);
         }
-        let mut programs = Programs::load(&pins, &config.table_sizes)?;
-        let maps = Maps::open(programs.ebpf())?;
+        let programs = match loaded {
+            Some(loaded) => Programs::from_loaded(loaded, &pins),
+            None => Programs::load(&pins, &config.table_sizes)?,
+        };
+        let maps = Maps::open(&pins.maps())?;
         let held = maps.read()?;
         let attachments = devices::attachments(&netlink, held.attachments.keys()).await?;
         let mut namespaces = NamespaceNumbers::default();

@@ -18,6 +18,7 @@ use orch_ebpf_common::{
 };
 
 mod cast;
+mod clear;
 mod config;
 mod encryption;
 mod names;

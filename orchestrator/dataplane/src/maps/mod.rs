@@ -17,12 +17,13 @@ pub(crate) mod targets;
 pub(crate) mod wanted;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
+use aya::Pod;
 use aya::maps::lpm_trie::{Key, LpmTrie};
 use aya::maps::{Array, HashMap, Map, MapData, MapError, PerCpuArray, PerCpuValues};
 use aya::util::nr_cpus;
-use aya::{Ebpf, Pod};
 use orch_ebpf_common::policy::{Ban, Id, Identity, OutsideKey, Range, RuleKey};
 use orch_ebpf_common::{
     Address, Attachment, Backend, BackendKey, Be32, Config, DropReason, EncryptedPath, Endpoint,
@@ -141,18 +142,18 @@ macro_rules! define_maps {
         }
 
         impl Maps {
-            /// Takes the maps out of the loaded object.
-            pub fn open(ebpf: &mut Ebpf) -> Result<Self, Error> {
+            /// Opens the maps that are pinned in `dir`.
+            pub fn open(dir: &Path) -> Result<Self, Error> {
                 Ok(Self {
-                    config: Array::try_from(take(ebpf, "CONFIG")?)
+                    config: Array::try_from(open_pin(dir, "CONFIG")?)
                         .map_err(Error::map("open", "CONFIG"))?,
-                    fenced: Array::try_from(take(ebpf, "FENCED")?)
+                    fenced: Array::try_from(open_pin(dir, "FENCED")?)
                         .map_err(Error::map("open", "FENCED"))?,
-                    drops: PerCpuArray::try_from(take(ebpf, "DROPS")?)
+                    drops: PerCpuArray::try_from(open_pin(dir, "DROPS")?)
                         .map_err(Error::map("open", "DROPS"))?,
-                    services: PerCpuArray::try_from(take(ebpf, "SERVICES")?)
+                    services: PerCpuArray::try_from(open_pin(dir, "SERVICES")?)
                         .map_err(Error::map("open", "SERVICES"))?,
-                    $($field: Table::<$key, $value>::open(take(ebpf, $name)?)
+                    $($field: Table::<$key, $value>::open(open_pin(dir, $name)?)
                         .map_err(Error::map("open", $name))?,)*
                 })
             }
@@ -238,7 +239,8 @@ impl Maps {
     }
 }
 
-fn take(ebpf: &mut Ebpf, name: &'static str) -> Result<Map, Error> {
-    ebpf.take_map(name)
-        .ok_or_else(|| Error::Object(format!("map {name}")))
+fn open_pin(dir: &Path, name: &'static str) -> Result<Map, Error> {
+    MapData::from_pin(dir.join(name))
+        .and_then(Map::from_map_data)
+        .map_err(Error::map("open", name))
 }

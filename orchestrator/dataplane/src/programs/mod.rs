@@ -166,16 +166,21 @@ impl Programs {
         load_all(&mut ebpf, |name| !DeviceProgram::is_rare(name))
             .into_values()
             .collect::<Result<(), _>>()?;
-        Ok(Self {
+        Ok(Self::from_loaded(ebpf, pins))
+    }
+
+    /// Uses programs that are loaded against the maps in `pins`.
+    pub fn from_loaded(ebpf: Ebpf, pins: &Pins) -> Self {
+        Self {
             ebpf,
             links: Links::probe(pins),
             ahead: BTreeMap::new(),
-        })
+        }
     }
 
-    /// The loaded object, for its maps.
-    pub fn ebpf(&mut self) -> &mut Ebpf {
-        &mut self.ebpf
+    /// The loaded object, with all its maps.
+    pub fn into_loaded(self) -> Ebpf {
+        self.ebpf
     }
 
     /// The attached programs, including those of earlier daemons.

@@ -8,10 +8,11 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, mpsc};
 use std::thread::{self, JoinHandle};
 
+use aya::Ebpf;
 use orch_core::network::Vni;
 use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
 use orch_dataplane::{
@@ -22,6 +23,7 @@ use tokio::runtime::{Builder, Runtime};
 
 pub use crate::namespace::Namespace;
 use crate::namespace::shell;
+use crate::pool;
 use crate::upkeep::sweep::{BpfFs, NETNS_DIR, PREFIX, prepare};
 
 /// The network that tests use.
@@ -142,7 +144,9 @@ pub struct Host {
     /// The folder of the program `orchd-wireguard` and its sockets.
     pub run_dir: TempDir,
     jobs: Option<mpsc::Sender<Job>>,
-    thread: Option<JoinHandle<()>>,
+    /// Whether its tables have the sizes that a new host expects.
+    has_default_sizes: AtomicBool,
+    thread: Option<JoinHandle<Option<Ebpf>>>,
 }
 
 type Job = Box<dyn FnOnce(&Runtime, &mut Option<DataPlane>) + Send>;
@@ -158,6 +162,7 @@ impl Host {
             for job in queue {
                 job(&runtime, &mut plane);
             }
+            plane.map(DataPlane::into_programs)
         });
         let run_dir = tempfile::tempdir().unwrap();
         let starter = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/namespaces/wireguard.sh");
@@ -174,9 +179,10 @@ impl Host {
             address,
             bpf_dir: bpf.path.join(format!("h{last}")),
             jobs: Some(jobs),
+            has_default_sizes: AtomicBool::new(true),
             thread: Some(thread),
         };
-        host.open();
+        host.start(TableSizes::default(), pool::take(&host.bpf_dir));
         host
     }
 
@@ -197,11 +203,16 @@ impl Host {
 
     /// Opens the data plane, as a daemon does when it starts.
     pub fn open(&self) {
-        self.open_with(TableSizes::default());
+        self.start(TableSizes::default(), None);
     }
 
     /// Opens the data plane with tables of other sizes.
     pub fn open_with(&self, table_sizes: TableSizes) {
+        self.has_default_sizes.store(false, Ordering::Relaxed);
+        self.start(table_sizes, None);
+    }
+
+    fn start(&self, table_sizes: TableSizes, programs: Option<Ebpf>) {
         let config = Config {
             node_address: self.address,
             vxlan_port: VXLAN_PORT,
@@ -216,7 +227,11 @@ impl Host {
             },
         };
         self.run(move |runtime, plane| {
-            *plane = Some(runtime.block_on(DataPlane::open(config)).unwrap());
+            let opened = match programs {
+                Some(programs) => runtime.block_on(DataPlane::open_with_programs(config, programs)),
+                None => runtime.block_on(DataPlane::open(config)),
+            };
+            *plane = Some(opened.unwrap());
         });
     }
 
@@ -372,9 +387,12 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         self.jobs = None;
-        if let Some(thread) = self.thread.take() {
-            // A panic of the thread was reported already.
-            thread.join().unwrap_or_default();
+        // A panic of the thread was reported already.
+        if let Some(Ok(Some(programs))) = self.thread.take().map(JoinHandle::join)
+            && *self.has_default_sizes.get_mut()
+            && !thread::panicking()
+        {
+            pool::give_back(programs, &self.bpf_dir);
         }
     }
 }

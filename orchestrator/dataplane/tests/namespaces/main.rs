@@ -4,7 +4,10 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
 
 mod capture;
+#[path = "../../../../tests/bpf/world/clear.rs"]
+mod clear;
 mod cluster;
+mod detach;
 mod encryption;
 mod host;
 mod ipv6;
@@ -15,6 +18,7 @@ mod namespace;
 mod networks;
 mod overlay;
 mod policy;
+mod pool;
 mod refusals;
 mod resolver_rules;
 mod sizes;

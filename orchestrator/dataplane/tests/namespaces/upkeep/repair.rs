@@ -1,13 +1,9 @@
 //! Other programs change what orchd has put into the kernel, and traffic recovers.
-#![expect(unsafe_code, reason = "a call of the kernel's that no crate has")]
 
-use std::ffi::CString;
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::{fs, io};
 
 use aya::EbpfLoader;
 use aya::programs::tc::TcAttachOptions;
@@ -16,6 +12,7 @@ use orch_core::network::Protocol;
 use orch_dataplane::Purpose;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
+use crate::detach::detach;
 use crate::lab::{Container, Host, Lab, Namespace, overlay};
 use crate::sockets::{Server, connect, greeting};
 
@@ -206,27 +203,6 @@ fn traffic_recovers_when_the_hosts_address_returns() {
     }
 }
 
-/// `bpf` with the beginning of `union bpf_attr` (`include/uapi/linux/bpf.h`).
-fn bpf(command: libc::c_long, attribute: &[u64; 2]) -> i32 {
-    let size = size_of_val(attribute);
-    // SAFETY: the attribute has the given length and lives until the call returns, and so does
-    // everything to which the callers let it point.
-    let result = unsafe { libc::syscall(libc::SYS_bpf, command, attribute.as_ptr(), size) };
-    assert!(result >= 0, "{command}: {}", io::Error::last_os_error());
-    i32::try_from(result).unwrap()
-}
-
-/// Detaches a program whose link is pinned at `path`, as `bpftool link detach` does.
-fn detach(path: &Path) {
-    const BPF_OBJ_GET: libc::c_long = 7;
-    const BPF_LINK_DETACH: libc::c_long = 34;
-    let path = CString::new(path.as_os_str().as_bytes()).unwrap();
-    // SAFETY: the kernel has just opened this descriptor, and nothing else owns it.
-    let link = unsafe { OwnedFd::from_raw_fd(bpf(BPF_OBJ_GET, &[path.as_ptr() as u64, 0])) };
-    let number = u64::from(link.as_raw_fd().cast_unsigned());
-    bpf(BPF_LINK_DETACH, &[number.to_le(), 0]);
-}
-
 #[test]
 fn detached_programs_are_attached_again() {
     let scene = Scene::new();
@@ -238,7 +214,7 @@ fn detached_programs_are_attached_again() {
     for link in links {
         let name = link.file_name().unwrap().to_str().unwrap();
         let program = name.split('-').next().unwrap();
-        detach(&link);
+        detach(&link).unwrap();
         let repaired = repair(host);
         let again = format!("program {program} on");
         assert!(repaired.contains(&again), "{name}: {repaired}");
