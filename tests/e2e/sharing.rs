@@ -15,6 +15,7 @@ use orch_lab::lab::place::Place;
 use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::names;
 use orch_lab::story::stage::Stage;
+use xtask_base::wait::patient;
 
 use crate::harness::{in_swarm, in_watched_lab};
 use crate::names::Resolver;
@@ -41,7 +42,7 @@ fn question(id: u16, name: &str) -> Vec<u8> {
 fn ask_udp() -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     socket.connect(RESOLVER)?;
-    socket.set_read_timeout(Some(SOON))?;
+    socket.set_read_timeout(Some(patient(SOON)))?;
     socket.send(&question(1, "outside.example"))?;
     let mut reply = vec![0; 512];
     let length = socket.recv(&mut reply)?;
@@ -53,7 +54,7 @@ fn ask_udp() -> io::Result<Vec<u8>> {
 /// because the test's resolver on the host supports only UDP.
 fn ask_tcp() -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(RESOLVER)?;
-    stream.set_read_timeout(Some(SOON))?;
+    stream.set_read_timeout(Some(patient(SOON)))?;
     let question = question(2, "heavy");
     let length = u16::try_from(question.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), question.as_slice()].concat())?;
@@ -83,18 +84,18 @@ fn ask_too_much(heavy: &Namespace) -> Result<Flood> {
         socket.set_read_timeout(Some(Duration::from_millis(1)))?;
         Ok(socket)
     })?;
-    let begun = Instant::now();
+    let mut sent_at = Vec::new();
     let is_refused = (0..5000).any(|id| {
         let mut reply = [0; 512];
+        sent_at.push(Instant::now());
         let sent = socket.send(&question(id, "outside.example")).is_ok();
-        sent && socket.recv(&mut reply).is_ok() && reply[3] & 0xf == FAILED
+        let has_failed = sent && socket.recv(&mut reply).is_ok() && reply[3] & 0xf == FAILED;
+        // A `SERVFAIL` within 3 s of its own query comes from orchd's limit on queries. The silent
+        // name server causes one too, but only after 4 s, however slow the machine is.
+        let query = usize::from(u16::from_be_bytes([reply[0], reply[1]]));
+        has_failed && sent_at[query].elapsed() < Duration::from_secs(3)
     });
-    ensure!(is_refused, "none of 5,000 queries was refused");
-    // The `SERVFAIL` must come within 3 s, which shows that orchd's limit on queries caused it.
-    // This container's name server never answers, and that causes `SERVFAIL` too, but only after
-    // 4 s.
-    let took = begun.elapsed();
-    ensure!(took < Duration::from_secs(3), "refused after {took:?}");
+    ensure!(is_refused, "none of 5,000 queries was refused at once");
     let connect = || TcpStream::connect(RESOLVER);
     let connections = heavy.within(|| (0..100).map(|_| connect()).collect())?;
     let stop = Arc::new(AtomicBool::new(false));
@@ -215,7 +216,7 @@ fn udp_client_on_the_host_reaches_a_port_that_is_published_later() -> Result<()>
         let task = stage.cluster.only("statsd")?;
         let inside = Namespace::at(&Place::container(n1, &task.container)?.network()?)?;
         let server = inside.within(|| UdpSocket::bind("0.0.0.0:8125"))?;
-        server.set_read_timeout(Some(Duration::from_secs(20)))?;
+        server.set_read_timeout(Some(patient(Duration::from_secs(20))))?;
         let mut buffer = [0; 16];
         let received = server.recv(&mut buffer).map_err(Into::into);
         let claim = "datagrams of a socket that was connected earlier arrive";

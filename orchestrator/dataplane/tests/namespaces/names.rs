@@ -10,7 +10,7 @@ use orch_dataplane::{Attachment, NameServer};
 
 use crate::cluster::{self, Cluster, VIP};
 use crate::lab::{Host, Lab, Namespace, VNI, overlay};
-use crate::sockets::{PATIENCE, Server, connect, greeting, resolve, udp_ask};
+use crate::sockets::{Server, connect, greeting, patience, resolve, udp_ask};
 
 /// The address of the engine's resolver in each container.
 const RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
@@ -32,7 +32,7 @@ fn serve_questions(host: &Host) -> Server {
 /// Asserts that a question of a container reaches the resolver in it.
 fn reaches_resolver(namespace: &Namespace, ask: impl FnOnce() -> io::Result<String> + Send) {
     let engine = namespace.run(|| UdpSocket::bind((RESOLVER, PORT))).unwrap();
-    engine.set_read_timeout(Some(PATIENCE)).unwrap();
+    engine.set_read_timeout(Some(patience())).unwrap();
     thread::scope(|scope| {
         let asking = scope.spawn(ask);
         let mut buffer = [0; 64];
@@ -139,7 +139,7 @@ fn socket_with_the_daemons_mark_reaches_the_engines_resolver_in_a_container() {
     let ask = || {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
         setsockopt(&socket, sockopt::Mark, &NameServer::RESOLVER_MARK)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(patience()))?;
         socket.connect(NameServer::ENGINE_RESOLVER)?;
         socket.send(b"?")?;
         let mut buffer = [0; 64];
@@ -162,7 +162,7 @@ fn dns_queries_that_the_bpf_programs_do_not_answer_reach_the_daemons_name_server
             let address = SocketAddr::new(server.addresses[0], port);
             let socket = server.namespace.within(|| UdpSocket::bind(address));
             let socket = socket.unwrap();
-            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            socket.set_read_timeout(Some(patience())).unwrap();
             (address, socket)
         };
         for (asked, port) in [(RESOLVER, NameServer::LED_PORT), (overlay(1), PORT)] {

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
+use xtask_base::wait::patient;
 
 use crate::upkeep::sweep::{NETNS_DIR, PREFIX, remove_namespace};
 
@@ -62,11 +64,20 @@ impl Namespace {
         self.ip(&words);
     }
 
-    /// Sends echo requests from the namespace, with the arguments of `ping`.
+    /// Sends echo requests from the namespace, with the arguments of `ping`. The timeout after `-W`
+    /// is longer on slow machines.
     pub fn ping(&self, arguments: &str) -> Ping {
         let file = format!("--net={}", self.file());
         let mut command = Command::new("nsenter");
-        command.arg(file).arg("ping").args(arguments.split(' '));
+        command.arg(file).arg("ping");
+        let mut words = arguments.split(' ');
+        while let Some(word) = words.next() {
+            command.arg(word);
+            if word == "-W" {
+                let timeout = Duration::from_secs_f64(words.next().unwrap().parse().unwrap());
+                command.arg(patient(timeout).as_secs_f64().to_string());
+            }
+        }
         let Output { status, stdout, .. } = command.output().unwrap();
         Ping {
             answered: status.success(),

@@ -7,7 +7,7 @@ use orch_dataplane::DropReason;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Host, Lab, SECOND_VNI, overlay, second, underlay};
-use crate::sockets::{Server, UdpServer, connect, greeting, resolve, talk, udp_ask};
+use crate::sockets::{Server, UdpServer, connect, greeting, patience, resolve, talk, udp_ask};
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::Tcp, Protocol::Udp];
 
@@ -197,8 +197,7 @@ fn udp_answer_comes_from_the_address_that_was_asked_virtual_or_the_tasks_own() {
     // port for a moment.
     let socket = client.namespace.run(|| {
         let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 40000)).unwrap();
-        let patience = Some(std::time::Duration::from_secs(5));
-        socket.set_read_timeout(patience).unwrap();
+        socket.set_read_timeout(Some(patience())).unwrap();
         socket
     });
     let ask = |to| {

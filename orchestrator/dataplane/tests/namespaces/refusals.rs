@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use orch_core::network::Protocol;
+use xtask_base::wait::patient;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Lab, Namespace, overlay, underlay};
@@ -16,7 +17,10 @@ fn assert_refused(namespace: &Namespace, address: IpAddr, port: u16) {
     let kind = refused.kind();
     assert_eq!(kind, ErrorKind::ConnectionRefused, "{address}:{port}");
     let took = start.elapsed();
-    assert!(took < Duration::from_secs(1), "{address}:{port}: {took:?}");
+    assert!(
+        took < patient(Duration::from_secs(1)),
+        "{address}:{port}: {took:?}"
+    );
 }
 
 #[test]

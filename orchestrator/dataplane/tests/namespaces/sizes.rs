@@ -8,7 +8,6 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::time::Duration;
 
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrStorage, bind, getsockopt, setsockopt, socket,
@@ -21,10 +20,9 @@ use orch_dataplane::DropReason;
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::encryption::expect_sessions;
 use crate::lab::{Container, Lab, Namespace, overlay, overlay_v6, underlay, underlay_v6};
-use crate::sockets::{Server, connect, greeting, talk};
+use crate::sockets::{Server, connect, greeting, patience, talk};
 use crate::uplinks::add_public_uplink;
 
-const PATIENCE: Duration = Duration::from_secs(5);
 /// Bytes that VXLAN over IPv4 adds.
 const OVERHEAD: usize = 50;
 /// Bytes that WireGuard over IPv4 adds to these.
@@ -67,7 +65,7 @@ fn udp(namespace: &Namespace, like: IpAddr, port: u16, cut: Cut) -> UdpSocket {
         ),
     };
     let socket = namespace.run(|| bound(SocketAddr::new(any, port))).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(patience())).unwrap();
     let value = cut.discovery();
     let size = u32::try_from(size_of_val(&value)).unwrap();
     // SAFETY: the value has the given length, and lives until the call returns.

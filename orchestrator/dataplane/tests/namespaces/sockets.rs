@@ -11,11 +11,14 @@ use nix::sys::socket::{
     self, AddressFamily, Shutdown, SockFlag, SockType, SockaddrStorage, bind, setsockopt, shutdown,
     socket,
 };
+use xtask_base::wait::patient;
 
 use crate::lab::Namespace;
 
 /// Long enough for anything that works, short enough for a failing test to end.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+pub fn patience() -> Duration {
+    patient(Duration::from_secs(5))
+}
 
 /// A TCP server that greets every client with its own name and the client's address, and then
 /// echoes lines.
@@ -122,8 +125,8 @@ impl Drop for UdpServer {
 /// Connects from `namespace`.
 pub fn connect(namespace: &Namespace, address: IpAddr, port: u16) -> io::Result<TcpStream> {
     let target = SocketAddr::new(address, port);
-    let stream = namespace.run(|| TcpStream::connect_timeout(&target, PATIENCE))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let stream = namespace.run(|| TcpStream::connect_timeout(&target, patience()))?;
+    stream.set_read_timeout(Some(patience()))?;
     Ok(stream)
 }
 
@@ -146,7 +149,7 @@ pub fn connect_from(
         socket::connect(socket.as_raw_fd(), &at(address, port))?;
         Ok::<_, nix::Error>(TcpStream::from(socket))
     })?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(patience()))?;
     Ok(stream)
 }
 
@@ -160,7 +163,7 @@ pub fn connect_v6only(namespace: &Namespace, address: IpAddr, port: u16) -> io::
         socket::connect(socket.as_raw_fd(), &target)?;
         Ok::<_, nix::Error>(TcpStream::from(socket))
     })?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(patience()))?;
     Ok(stream)
 }
 
@@ -205,7 +208,7 @@ pub fn udp_ask(
     };
     namespace.run(|| {
         let socket = UdpSocket::bind((any, 0))?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(patience()))?;
         let mut buffer = [0; 64];
         let length = if connected {
             socket.connect(target)?;
@@ -245,7 +248,7 @@ pub fn resolve_here(server: IpAddr, name: &str) -> io::Result<(u8, Vec<Ipv4Addr>
     query.extend([0, 0, 1, 0, 1]);
     let mut answer = [0; 1500];
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(patience()))?;
     socket.connect((server, 53))?;
     socket.send(&query)?;
     let length = socket.recv(&mut answer)?;

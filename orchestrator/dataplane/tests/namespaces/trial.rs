@@ -7,7 +7,7 @@ use orch_dataplane::{Trial, answers_ping as answers};
 
 use crate::cluster::Cluster;
 use crate::lab::{Host, Lab, Namespace, overlay, underlay};
-use crate::sockets::{PATIENCE, resolve_here};
+use crate::sockets::{patience, resolve_here};
 
 /// The address that [`underlay`] gives to the outside client.
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 231, 0, 100);
@@ -27,7 +27,7 @@ fn end(host: &Host) {
 /// Whether a connection from `namespace` to the published port reaches the container's server.
 fn reaches(server: &TcpListener, namespace: &Namespace, address: IpAddr) -> bool {
     let target = SocketAddr::new(address, PORT);
-    let Ok(mut client) = namespace.run(|| TcpStream::connect_timeout(&target, PATIENCE)) else {
+    let Ok(mut client) = namespace.run(|| TcpStream::connect_timeout(&target, patience())) else {
         return false;
     };
     client.write_all(b"?").unwrap();
@@ -58,10 +58,10 @@ fn test_container_of_the_doctor_resolves_names_and_serves_clients_but_reaches_no
         assert!(reaches(&server, &host.namespace, address), "{address}");
     }
     assert!(reaches(&server, &lab.client, underlay(1)));
-    assert!(answers(&trial.namespace, CLIENT, PATIENCE).unwrap());
+    assert!(answers(&trial.namespace, CLIENT, patience()).unwrap());
     // It cannot reach other networks.
     let task = SocketAddr::new(overlay(2), PORT);
-    let connect = || TcpStream::connect_timeout(&task, PATIENCE);
+    let connect = || TcpStream::connect_timeout(&task, patience());
     assert!(trial.namespace.within(connect).is_err());
 
     end(host);

@@ -10,7 +10,7 @@ use orch_core::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Host, Lab, Namespace, underlay, underlay_v6};
-use crate::sockets::{PATIENCE, Server, connect, greeting, talk};
+use crate::sockets::{Server, connect, greeting, patience, talk};
 use crate::tunnel::wire::{Cable, Header, Wire};
 
 /// A machine on the Internet.
@@ -95,7 +95,7 @@ fn packets_to_outside_fit_the_mtu_of_the_hosts_route() {
     host.refresh();
     let _server = Server::start(&lab.client, "outside", PORT);
     let stream = connect(&task.namespace, address(FAR), PORT).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_write_timeout(Some(patience())).unwrap();
     greeting(&stream);
     talk(&stream, &"a".repeat(LINE));
 }
@@ -114,7 +114,7 @@ fn answer_datagrams(namespace: &Namespace) {
 
 /// Asks from one socket until the server sees `expected`.
 fn ask_until_seen(socket: &UdpSocket, expected: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + patience();
     let mut seen = String::new();
     while seen != format!("outside {expected}") {
         assert!(
@@ -162,7 +162,7 @@ fn udp_follows_a_changed_route_and_tcp_is_reset_when_its_address_is_removed() {
 
     host.namespace.ip("addr del 198.51.100.1/24 dev eth1");
     host.refresh();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + patience();
     let error = loop {
         assert!(Instant::now() < deadline, "the connection hangs");
         if let Err(error) = std::io::Write::write_all(&mut stream, b"hello\n") {
@@ -195,7 +195,7 @@ fn udp_client_that_rarely_sends_follows_a_changed_route() {
         (&task.namespace, ("0.0.0.0", 5060)),
     ]
     .map(|(namespace, address)| namespace.run(|| UdpSocket::bind(address)).unwrap());
-    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    server.set_read_timeout(Some(patience())).unwrap();
     client.connect((FAR, PORT)).unwrap();
     let seen = || {
         client.send(b"?").unwrap();
@@ -206,7 +206,7 @@ fn udp_client_that_rarely_sends_follows_a_changed_route() {
 
     host.namespace
         .ip(&format!("route add {FAR} via {}", underlay(100)));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + patience();
     while seen().ip() != underlay(1) {
         assert!(Instant::now() < deadline, "it still leaves by the old way");
         for _ in 0..1_000 {

@@ -12,7 +12,7 @@ use super::{Pair, answering, echo_secret, expect_sessions};
 use crate::capture::{Capture, SECRET};
 use crate::cluster::{PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Host, Lab, TWIN_VNI, overlay, underlay, underlay_v6};
-use crate::sockets::{PATIENCE, Server, connect, greeting};
+use crate::sockets::{Server, connect, greeting, patience};
 use crate::tunnel::tunnel_port::dropped;
 use crate::upkeep::upgrade::layout_dir;
 
@@ -62,7 +62,7 @@ fn plain_packets_of_an_encrypted_network_are_dropped_even_if_a_host_of_the_clust
         .namespace
         .run(|| UdpSocket::bind(("0.0.0.0", PORT)))
         .unwrap();
-    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    server.set_read_timeout(Some(patience())).unwrap();
     pair.cluster
         .encryption(Encryption::Encrypted)
         .keys()

@@ -13,7 +13,7 @@ use orch_core::objects::encryption::Encryption;
 use super::Pair;
 use crate::cluster::PORT;
 use crate::lab::{Container, Host, Lab, TWIN_VNI};
-use crate::sockets::PATIENCE;
+use crate::sockets::patience;
 
 /// Datagrams that one queue of a TUN device holds (`TUN_READQ_SIZE`).
 const QUEUE: usize = 500;
@@ -41,7 +41,7 @@ fn listen(container: &Container) -> UdpSocket {
     let server = container.namespace.run(|| UdpSocket::bind(("::", PORT)));
     let server = server.unwrap();
     setsockopt(&server, sockopt::RcvBufForce, &(8 << 20)).unwrap();
-    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    server.set_read_timeout(Some(patience())).unwrap();
     server
 }
 
@@ -64,7 +64,7 @@ fn position(server: &UdpSocket, text: &str) -> usize {
 
 /// Returns when a host has sent all earlier packets of a container, because the ping follows them.
 fn ping(from: &Container, to: &Container) {
-    let arguments = format!("-c1 -W5 {}", to.address);
+    let arguments = format!("-c 1 -W 5 {}", to.address);
     assert!(from.namespace.ping(&arguments).answered);
 }
 

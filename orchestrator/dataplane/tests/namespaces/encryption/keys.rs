@@ -11,7 +11,7 @@ use super::{Pair, answering, echo_secret, expect_answers};
 use crate::capture::{Capture, SECRET};
 use crate::cluster::PORT;
 use crate::lab::{Host, Lab};
-use crate::sockets::PATIENCE;
+use crate::sockets::patience;
 
 /// Gives a host the keys of its next stage.
 fn advance(host: &Host, fresh: u8) -> OwnKeys {
@@ -60,7 +60,7 @@ fn key_changes_without_a_lost_packet() {
                 .namespace
                 .run(|| UdpSocket::bind((at.address, PORT)))
                 .unwrap();
-            socket.set_read_timeout(Some(PATIENCE)).unwrap();
+            socket.set_read_timeout(Some(patience())).unwrap();
             socket.connect((to.address, PORT)).map(|()| socket).unwrap()
         });
     let (capture, stop) = (Capture::start(&lab), AtomicBool::new(false));

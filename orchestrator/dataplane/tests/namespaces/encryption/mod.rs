@@ -18,7 +18,7 @@ use orch_core::objects::encryption::Encryption;
 use crate::capture::SECRET;
 use crate::cluster::{Cluster, PORT};
 use crate::lab::{Container, Host, Lab};
-use crate::sockets::{PATIENCE, Server, connect, greeting, talk};
+use crate::sockets::{Server, connect, greeting, patience, talk};
 
 /// A task on each of the first two hosts of a lab. The second one serves.
 struct Pair<'a> {
@@ -88,7 +88,7 @@ fn expect_answers(host: &Host, question: Option<Question>, hosts: usize) {
     let began = Instant::now();
     while answering(host, question).len() < hosts {
         let state = host.run(|_, plane| plane.as_ref().unwrap().encrypted_tunnel().clone());
-        assert!(began.elapsed() < 3 * PATIENCE, "{question:?}: {state:?}");
+        assert!(began.elapsed() < 3 * patience(), "{question:?}: {state:?}");
     }
 }
 

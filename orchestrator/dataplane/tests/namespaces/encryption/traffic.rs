@@ -12,7 +12,7 @@ use crate::capture::{Capture, SECRET};
 use crate::cluster::{PORT, PUBLISHED, VIP};
 use crate::lab::{Lab, SECOND_VNI, overlay, overlay_v6, underlay, underlay_v6};
 use crate::sizes::{mtu_of, try_sizes};
-use crate::sockets::{PATIENCE, connect, greeting};
+use crate::sockets::{connect, greeting, patience};
 
 #[test]
 fn tasks_hosts_and_outside_clients_reach_a_task_and_nothing_is_readable_between_hosts() {
@@ -33,7 +33,7 @@ fn tasks_hosts_and_outside_clients_reach_a_task_and_nothing_is_readable_between_
         }
         assert!(
             client
-                .ping(&format!("-c1 -W5 {}", pair.task.address))
+                .ping(&format!("-c 1 -W 5 {}", pair.task.address))
                 .answered
         );
     }
@@ -114,7 +114,7 @@ fn decrypted_segments_reach_their_task_merged() {
 fn decrypted_pings_and_datagrams_do_not_wait_to_be_merged() {
     let lab = Lab::new(2);
     let pair = merging_patiently(&lab);
-    let ping = format!("-c1 -W5 {}", pair.task.address);
+    let ping = format!("-c 1 -W 5 {}", pair.task.address);
     assert!(pair.asker.namespace.ping(&ping).answered);
     let bind = |port| move || UdpSocket::bind(("0.0.0.0", port)).unwrap();
     let client = pair.asker.namespace.run(bind(0));
@@ -132,7 +132,7 @@ fn datagrams_that_the_kernel_has_merged_arrive_one_by_one() {
         pair.asker.namespace.run(bind(0)),
         pair.task.namespace.run(bind(PORT)),
     );
-    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    server.set_read_timeout(Some(patience())).unwrap();
     setsockopt(&client, sockopt::UdpGsoSegment, &1000).unwrap();
     for address in [pair.task.address, pair.task.address_v6] {
         client
@@ -192,7 +192,7 @@ fn datagram_of_a_task_on_two_networks_is_an_answer_only_for_a_port_that_has_aske
     echo_datagram(&asking, &server, 1);
     for (client, port, sender) in [(asking, 4001, underlay(1)), (silent, 4002, underlay(2))] {
         server.send_to(b"later", (underlay(100), port)).unwrap();
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.set_read_timeout(Some(patience())).unwrap();
         assert_eq!(client.recv_from(&mut [0; 16]).unwrap().1.ip(), sender);
     }
 }
@@ -201,7 +201,7 @@ fn datagram_of_a_task_on_two_networks_is_an_answer_only_for_a_port_that_has_aske
 fn echo_datagram(client: &UdpSocket, server: &UdpSocket, repeats: usize) {
     let (answer, mut datagram) = (SECRET.repeat(repeats), [0; 8000]);
     for socket in [client, server] {
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(patience())).unwrap();
     }
     client.send(SECRET.as_bytes()).unwrap();
     let (_, peer) = server.recv_from(&mut datagram).unwrap();

@@ -10,7 +10,7 @@ use orch_core::sleep::Attempt;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Host, Lab, Namespace, overlay, overlay_v6, underlay, underlay_v6};
-use crate::sockets::{PATIENCE, Server, connect, connect_from, greeting, talk};
+use crate::sockets::{Server, connect, connect_from, greeting, patience, talk};
 use crate::tunnel::wire::Cable;
 
 /// Replays the held packets, once there is one for which `is_awaited` holds, and returns them.
@@ -20,7 +20,7 @@ fn replay(host: &Host, is_awaited: impl Fn(&Attempt) -> bool + Send + 'static) -
             let mut packets = plane.as_ref().unwrap().held_packets().unwrap();
             let mut attempts = Vec::new();
             while !attempts.iter().any(&is_awaited) {
-                let next = tokio::time::timeout(PATIENCE, packets.next()).await;
+                let next = tokio::time::timeout(patience(), packets.next()).await;
                 attempts.extend(next.expect("no packet was held").unwrap());
             }
             for syn in attempts.iter().flat_map(|attempt| &attempt.syn) {

@@ -8,7 +8,7 @@ use orch_dataplane::{DropReason, FlowDecision, FlowEntry, FlowExit, FlowOrigin};
 
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Container, Host, Lab, underlay};
-use crate::sockets::{PATIENCE, Server, UdpServer, connect, connect_from, greeting, talk, udp_ask};
+use crate::sockets::{Server, UdpServer, connect, connect_from, greeting, patience, talk, udp_ask};
 
 fn servers(tasks: &[&Container]) -> Vec<(Server, UdpServer)> {
     let start = |task: &&Container| {
@@ -52,7 +52,7 @@ fn client_can_use_one_source_port_through_two_hosts_to_the_same_task() {
     }
 
     let socket = lab.client.run(|| UdpSocket::bind("0.0.0.0:40124")).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(patience())).unwrap();
     for host in [one, two, one, two] {
         let target = (host.address, PUBLISHED).into();
         socket.send_to(b"?", target).unwrap();
@@ -182,7 +182,7 @@ fn flow_event_of_a_published_port_names_its_service_and_backend() {
         }
     };
     let event = host.run(move |runtime, _| {
-        runtime.block_on(async { tokio::time::timeout(PATIENCE, opened).await })
+        runtime.block_on(async { tokio::time::timeout(patience(), opened).await })
     });
     let event = event.expect("an event of the opening comes");
     assert_eq!(event.service.as_deref(), Some("web"));

@@ -9,7 +9,7 @@ use orch_core::network::Protocol;
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Lab, Namespace, underlay_v6};
 use crate::sockets::{
-    PATIENCE, Server, UdpServer, connect, connect_v6only, greeting, talk, udp_ask,
+    Server, UdpServer, connect, connect_v6only, greeting, patience, talk, udp_ask,
 };
 
 #[test]
@@ -111,7 +111,7 @@ const SEGMENTS: usize = 8;
 fn segmenting(namespace: &Namespace, port: u16) -> UdpSocket {
     let bind = || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port));
     let socket = namespace.run(bind).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(patience())).unwrap();
     let length = i32::try_from(SEGMENT).unwrap();
     setsockopt(&socket, UdpGsoSegment, &length).unwrap();
     socket

@@ -8,11 +8,12 @@ use ipnet::IpNet;
 use orch_core::network::{Protocol, Rate, Until};
 use orch_core::time::Timestamp;
 use orch_dataplane::DropReason;
+use xtask_base::wait::patient;
 
 use super::drops;
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Container, Host, Lab, underlay, underlay_v6};
-use crate::sockets::{PATIENCE, Server, connect, greeting, talk};
+use crate::sockets::{Server, connect, greeting, patience, talk};
 
 /// A task on the second host that serves the published port.
 fn published(lab: &Lab) -> (Cluster<'_>, Container, Server) {
@@ -49,7 +50,7 @@ fn assert_cut_off(mut stream: &TcpStream, host: &Host, reason: DropReason) {
         .set_read_timeout(Some(Duration::from_millis(500)))
         .unwrap();
     let error = loop {
-        assert!(start.elapsed() < PATIENCE, "the connection continues");
+        assert!(start.elapsed() < patience(), "the connection continues");
         stream.write_all(b"x\n").unwrap();
         if let Err(error) = stream.read_exact(&mut [0; 2]) {
             break error;
@@ -103,7 +104,7 @@ fn ban_expires_without_the_daemon_and_an_expired_one_hides_no_wider_one() {
     cluster.apply();
     assert_eq!(dropped(&lab, host.address, 3, DropReason::Banned), 0);
 
-    let soon = Until::Time(Timestamp::from(SystemTime::now()) + Duration::from_secs(8));
+    let soon = Until::Time(Timestamp::from(SystemTime::now()) + patient(Duration::from_secs(8)));
     for client in [underlay(100), underlay_v6(100)] {
         let wider = IpNet::from(client).supernet().unwrap();
         cluster.desired().bans.insert(wider, soon);
@@ -116,7 +117,7 @@ fn ban_expires_without_the_daemon_and_an_expired_one_hides_no_wider_one() {
     let start = Instant::now();
     let target = SocketAddr::new(host.address, PUBLISHED);
     lab.client
-        .run(|| TcpStream::connect_timeout(&target, 4 * PATIENCE))
+        .run(|| TcpStream::connect_timeout(&target, 4 * patience()))
         .unwrap();
     assert!(
         start.elapsed() > Duration::from_millis(900),

@@ -15,7 +15,7 @@ use super::model::{self, Connection, End, Labels};
 use super::revoking::assert_reset;
 use crate::cluster::Cluster;
 use crate::lab::{Container, Lab, SECOND_VNI, VNI, overlay, second, underlay};
-use crate::sockets::{PATIENCE, connect, resolve};
+use crate::sockets::{connect, patience, resolve};
 
 const NETWORKS: [Vni; 2] = [VNI, SECOND_VNI];
 /// The ports of clients are between these.
@@ -201,7 +201,7 @@ impl Held {
     fn assert_alive(&self) {
         let [client, server] = &self.ends;
         for (mut sender, mut receiver) in [(client, server), (server, client)] {
-            receiver.set_read_timeout(Some(PATIENCE)).unwrap();
+            receiver.set_read_timeout(Some(patience())).unwrap();
             let passed = sender
                 .write_all(b"?")
                 .and_then(|()| receiver.read_exact(&mut [0]));

@@ -24,7 +24,7 @@ use crate::encryption::expect_sessions;
 use crate::lab::{
     Container, Host, Lab, Namespace, VNI, overlay, overlay_v6, underlay, underlay_v6,
 };
-use crate::sockets::{PATIENCE, connect};
+use crate::sockets::{connect, patience};
 
 pub const SERVICES: [&str; 4] = ["shop_web", "shop_db", "blog_web", "proxy"];
 /// The tasks, on two hosts in turn.
@@ -161,7 +161,7 @@ fn receive(
     payload: &[u8],
     is_wanted: impl Fn(SocketAddr) -> bool,
 ) -> SocketAddr {
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(patience())).unwrap();
     let mut bytes = [0; 1500];
     loop {
         let (length, sender) = socket

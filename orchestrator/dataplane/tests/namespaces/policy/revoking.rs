@@ -9,7 +9,7 @@ use orch_dataplane::{DnsAnswer, DropReason};
 use super::{drops, learn};
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Lab, Namespace, overlay, underlay};
-use crate::sockets::{PATIENCE, Server, UdpServer, connect, greeting, talk, udp_ask};
+use crate::sockets::{Server, UdpServer, connect, greeting, patience, talk, udp_ask};
 
 /// `web` on the first host, and `db` behind the virtual IP on the host `db_host`.
 fn pair(lab: &Lab, db_host: usize) -> (Cluster<'_>, Container, Container) {
@@ -30,7 +30,7 @@ fn listen(namespace: &Namespace, port: u16) -> TcpListener {
 }
 
 pub fn assert_reset(mut stream: TcpStream) {
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(patience())).unwrap();
     let found = stream.read(&mut [0]).map_err(|error| error.kind());
     assert_eq!(found, Err(ErrorKind::ConnectionReset), "{stream:?}");
 }
@@ -88,7 +88,7 @@ fn removed_rule_stops_a_udp_server_that_alone_sends() {
         };
         let (client, server) = (bind(&web, 5000), bind(&db, 53));
         client.send_to(b"subscribe", (address, 53)).unwrap();
-        server.set_read_timeout(Some(PATIENCE)).unwrap();
+        server.set_read_timeout(Some(patience())).unwrap();
         let (_, subscriber) = server.recv_from(&mut [0; 16]).unwrap();
         server.connect(subscriber).unwrap();
 
@@ -96,7 +96,7 @@ fn removed_rule_stops_a_udp_server_that_alone_sends() {
         // The programs remember a decision for one clock tick.
         let start = std::time::Instant::now();
         while server.send(b"news").is_ok() {
-            assert!(start.elapsed() < PATIENCE, "{db_host} {address}");
+            assert!(start.elapsed() < patience(), "{db_host} {address}");
         }
         assert!(drops(&lab.hosts[db_host], DropReason::Policy) > 0);
     }
@@ -115,7 +115,7 @@ fn source_port_and_old_flows_give_no_permission() {
         let socket = from
             .namespace
             .run(|| UdpSocket::bind(("0.0.0.0", port)).unwrap());
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(patience())).unwrap();
         socket.connect(to).and_then(|()| socket.send(b"?")).unwrap();
         socket
             .recv(&mut [0; 64])
@@ -222,7 +222,7 @@ fn fragmented_datagram_is_judged_by_its_ports_also_for_a_receiver_that_may_route
     cluster.apply();
     let bind = |it: &Container, port| {
         let socket = it.namespace.run(|| UdpSocket::bind(("::", port)).unwrap());
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(patience())).unwrap();
         socket
     };
     let (allowed, denied) = (bind(&db, 53), bind(&db, 54));

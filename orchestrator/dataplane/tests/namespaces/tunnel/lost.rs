@@ -8,7 +8,7 @@ use orch_core::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Host, Lab, overlay, overlay_v6, underlay_v6};
-use crate::sockets::{PATIENCE, Server, connect, connect_from, greeting, talk};
+use crate::sockets::{Server, connect, connect_from, greeting, patience, talk};
 
 /// Has a host ask the hosts that count as lost, and end its connections to those that do not
 /// answer. Returns these.
@@ -121,7 +121,7 @@ fn connections_of_clients_on_a_lost_host_are_reset() {
     .map(|(label, namespace, address, port)| {
         let client = connect(namespace, address, port).unwrap();
         let (served, _) = server.accept().unwrap();
-        served.set_read_timeout(Some(PATIENCE)).unwrap();
+        served.set_read_timeout(Some(patience())).unwrap();
         (label, client, served)
     });
 

@@ -9,7 +9,7 @@ use orch_dataplane::{Prober, Reached};
 use crate::cluster::{Cluster, PORT};
 use crate::lab::{Lab, underlay, underlay_v6};
 use crate::sizes::mtu_of;
-use crate::sockets::{PATIENCE, Server, connect, greeting, talk};
+use crate::sockets::{Server, connect, greeting, patience, talk};
 
 const FIREWALL: &str = "table inet firewall { chain input { type filter hook input priority 0; \
                         ct state invalid drop; }; }";
@@ -41,14 +41,14 @@ fn stream_between_tasks_continues_with_smaller_packets_behind_a_firewall() {
         cluster.apply();
         let _server = Server::start(&task.namespace, "task", PORT);
         let stream = connect(&asker.namespace, task.address, PORT).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_write_timeout(Some(patience())).unwrap();
         greeting(&stream);
         narrow(&lab);
         let began = Instant::now();
         thread::scope(|scope| {
             let talking = scope.spawn(|| talk(&stream, &"x".repeat(100_000)));
             // A daemon looks at the routes regularly, because the kernel does not announce this.
-            while !talking.is_finished() && began.elapsed() < 2 * PATIENCE {
+            while !talking.is_finished() && began.elapsed() < 2 * patience() {
                 lab.hosts.iter().for_each(|host| host.refresh());
             }
         });

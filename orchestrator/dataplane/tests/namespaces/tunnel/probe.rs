@@ -7,7 +7,7 @@ use orch_dataplane::Reached;
 
 use crate::cluster::Cluster;
 use crate::lab::{Host, Lab};
-use crate::sockets::PATIENCE;
+use crate::sockets::patience;
 
 /// What `host` reports about its only peer.
 fn reached(host: &Host) -> (IpAddr, Reached) {
@@ -75,7 +75,7 @@ fn host_answers_probes_without_its_daemon_until_it_is_cut_off() {
         let asked = asked.clone();
         one.run(move |_, plane| {
             let prober = plane.as_ref().unwrap().prober();
-            prober.silent(&asked, PATIENCE, 7).unwrap()
+            prober.silent(&asked, patience(), 7).unwrap()
         })
     };
     assert_eq!(silent(), BTreeSet::new());

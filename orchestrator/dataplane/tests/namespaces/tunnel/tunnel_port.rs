@@ -8,7 +8,7 @@ use orch_dataplane::DropReason;
 
 use crate::cluster::{Cluster, PORT};
 use crate::lab::{Container, Host, Lab, Namespace, TWIN_VNI, VXLAN_PORT};
-use crate::sockets::PATIENCE;
+use crate::sockets::patience;
 
 /// What the tunnel carries when a task sends a datagram to another one: a VXLAN header with the
 /// tests' network, and a frame.
@@ -57,7 +57,7 @@ fn tunnel_packets_forged_by_containers_host_processes_or_neighbours_are_dropped(
     Cluster::with_tasks(&lab, &[&here, &there, &twin]).apply();
     let task = there.namespace.run(|| UdpSocket::bind(("0.0.0.0", PORT)));
     let task = task.unwrap();
-    task.set_read_timeout(Some(PATIENCE)).unwrap();
+    task.set_read_timeout(Some(patience())).unwrap();
     let forged = carried(&here, &there);
 
     for container in [&bystander, &twin.namespace, &here.namespace] {

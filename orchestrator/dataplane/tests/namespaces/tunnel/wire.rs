@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::lab::Namespace;
-use crate::sockets::PATIENCE;
+use crate::sockets::patience;
 
 nix::ioctl_write_int!(set_device, b'T', 202);
 
@@ -64,7 +64,8 @@ impl Wire {
 
     /// The next packet that the device sends and `is_wanted` accepts.
     pub fn expect(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<u8> {
-        self.receive(PATIENCE, is_wanted).expect("a packet in time")
+        self.receive(patience(), is_wanted)
+            .expect("a packet in time")
     }
 
     fn receive(&self, time: Duration, is_wanted: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {

@@ -5,7 +5,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use aya::maps::{HashMap, MapData};
 use aya::programs::links::{FdLink, PinnedLink};
@@ -15,7 +15,7 @@ use orch_dataplane::{DataPlane, Purpose};
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Host, Lab, overlay};
-use crate::sockets::{Server, connect, greeting, talk};
+use crate::sockets::{Server, connect, greeting, patience, talk};
 
 #[test]
 fn daemon_restart_loses_no_packet_and_no_connection() {
@@ -85,7 +85,7 @@ fn address_of_a_vanished_container_can_be_used_on_another_host() {
             .answered
     };
     // The kernel takes some time to remove a namespace.
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + 4 * patience();
     while one.namespace.ip("-br link").matches("ov").count() > 1 {
         assert!(Instant::now() < deadline, "the pair stays");
         thread::yield_now();
@@ -315,8 +315,7 @@ fn device_added_later_serves_published_ports_too() {
         host.run(|runtime, plane| {
             let plane = plane.as_mut().unwrap();
             runtime.block_on(async {
-                let patience = Duration::from_secs(5);
-                tokio::time::timeout(patience, plane.changed())
+                tokio::time::timeout(patience(), plane.changed())
                     .await
                     .unwrap();
                 plane.refresh().await.unwrap();

@@ -18,7 +18,7 @@ use orch_ebpf_common::LAYOUT_VERSION;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Host, Lab, Namespace, overlay};
-use crate::sockets::{Server, UdpServer, connect, greeting, talk};
+use crate::sockets::{Server, UdpServer, connect, greeting, patience, talk};
 
 /// Two hosts with a client on the first and a server on the second one. Connections of every kind
 /// run between them and with an outside client.
@@ -101,8 +101,8 @@ impl Datagrams {
                     answered += u32::from(is_answered(&socket));
                 }
             }
-            let patience = Instant::now() + Duration::from_secs(5);
-            while answered < sent && Instant::now() < patience {
+            let deadline = Instant::now() + patience();
+            while answered < sent && Instant::now() < deadline {
                 answered += u32::from(is_answered(&socket));
             }
             (sent, answered)

@@ -17,7 +17,7 @@ use orch_core::objects::floating::Claim;
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::encryption::expect_sessions;
 use crate::lab::{Container, Host, Lab, underlay, underlay_v6};
-use crate::sockets::{PATIENCE, Server, connect, connect_from, greeting, talk};
+use crate::sockets::{Server, connect, connect_from, greeting, patience, talk};
 
 /// Does the daemon's work for the floating IPs until the host has a claim on `address`.
 fn claim(host: &Host, address: IpAddr) -> Claim {
@@ -86,8 +86,8 @@ fn pairs(lab: &Lab, tasks: &[&Container], address: IpAddr, count: usize) -> Vec<
     let arrivals = listen(tasks);
     let open = |_| {
         let client = connect(&lab.client, address, PUBLISHED).unwrap();
-        let (task, server) = arrivals.recv_timeout(PATIENCE).unwrap();
-        server.set_read_timeout(Some(PATIENCE)).unwrap();
+        let (task, server) = arrivals.recv_timeout(patience()).unwrap();
+        server.set_read_timeout(Some(patience())).unwrap();
         Pair {
             client,
             server,
@@ -248,7 +248,7 @@ fn connection_may_alternate_between_nodes_with_or_without_direct_return() {
         client.connect((address, PUBLISHED)).unwrap();
         [&client, &server]
             .iter()
-            .for_each(|end| end.set_read_timeout(Some(PATIENCE)).unwrap());
+            .for_each(|end| end.set_read_timeout(Some(patience())).unwrap());
 
         for host in lab.hosts.iter().cycle().take(7) {
             steer(&lab, address, host);

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use aya::maps::{HashMap, Map, MapData};
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
@@ -21,7 +21,7 @@ use super::returning::age_flows;
 use super::{Pair, announce, assert_alive, listen, steer, tasks_on};
 use crate::cluster::{Cluster, PUBLISHED};
 use crate::lab::{Container, Lab, underlay};
-use crate::sockets::{PATIENCE, connect_from};
+use crate::sockets::{connect_from, patience};
 use crate::upkeep::upgrade::layout_dir;
 
 const PORTS: Range<u16> = 20_000..20_060;
@@ -118,10 +118,10 @@ impl<'a> Scene<'a> {
 
     fn connect(&self, port: u16, address: IpAddr) -> Pair {
         let client = connect_from(&self.lab.client, port, address, PUBLISHED).unwrap();
-        let (task, server) = self.arrivals.recv_timeout(PATIENCE).unwrap();
+        let (task, server) = self.arrivals.recv_timeout(patience()).unwrap();
         for end in [&client, &server] {
             // Longer than a few retransmissions, and shorter than resets are hidden.
-            end.set_read_timeout(Some(4 * PATIENCE)).unwrap();
+            end.set_read_timeout(Some(4 * patience())).unwrap();
         }
         Pair {
             client,
@@ -321,7 +321,7 @@ fn assert_survive_repeated_fins(other: fn(&mut Scene<'_>) -> IpAddr) {
         assert!(!closing().is_empty(), "no FIN is left to repeat");
         lab.client.shell(&["nft", "delete table ip t"]);
 
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + 6 * patience();
         while !closing().is_empty() {
             assert!(Instant::now() < deadline, "{mover:?}: {}", closing());
         }
