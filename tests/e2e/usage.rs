@@ -62,7 +62,8 @@ fn nodes_report_their_limits_and_tasks_avoid_the_full_one() -> Result<()> {
         ))?;
         operator.run(&format!(
             "{CREATE} --name small --replicas 3 --constraint node.hostname==n1 busybox:1.35 sleep 1d
-             {CREATE} --name wide --replicas 0 --reserve-memory 450m busybox:1.35 sleep 1d"
+             {CREATE} --name wide --replicas 0 --reserve-memory 450m busybox:1.35 sleep 1d
+             {CREATE} --name huge --replicas 0 --reserve-memory 1020m busybox:1.35 sleep 1d"
         ))?;
         stage.running("greedy", 1)?;
         operator.run("orchctl exec -d greedy.1 touch /go")?;
@@ -141,6 +142,8 @@ fn tasks_avoid_the_full_node(operator: &Operator<'_>) -> Result<()> {
     let avoids_n3 =
         |line: &str| line.starts_with("n3 ") && reasons.iter().any(|reason| line.contains(reason));
     ensure!(why.lines().any(avoids_n3), "{why}");
+    // n1 is far from pressure, and could grant this reservation if its daemons used nothing.
+    operator.says("orchctl why huge | grep '^n1 '", &["avoided: does not fit"])?;
     operator.run("orchctl service update -q --constraint-rm node.hostname==n3 large")?;
     operator.will_say("orchctl why large", &["recent peak 640MiB"])?;
     operator.says(

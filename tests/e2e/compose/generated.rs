@@ -14,7 +14,7 @@ use rand::{Rng as _, SeedableRng as _};
 /// Those of CI.
 const FIRST_SEEDS: &str = "1,2";
 /// Those of `cargo xtask test parity`.
-const FURTHER_SEEDS: &str = "3,4,5,6,7,8,9,10";
+const FURTHER_SEEDS: &str = "3,4,5,6,7,8,9,10,11,12";
 const SERVICES: [&str; 3] = ["api", "db", "web.1x"];
 const STEPS: usize = 6;
 
