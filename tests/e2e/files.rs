@@ -35,69 +35,68 @@ fn until_held(stage: &Stage, host: Host, count: usize) -> Result<()> {
     stage.holds(&claim, truth)
 }
 
-#[test]
-fn files_of_secrets_and_configs_are_only_on_hosts_whose_tasks_use_them() -> Result<()> {
-    in_swarm(2, |stage| {
-        let (n1, n2) = (stage.host(1)?, stage.host(2)?);
-        let docker = |words: &str| lab::docker(n1, Daemon::Orchd).words(words).ok();
-        let script = format!("printf %s {SECRET} | docker secret create key -");
-        lab::shell(n1, &script).ok()?;
-        let file = n1.state().join("motd");
-        fs::write(&file, "welcome\n")?;
-        stage.orchctl(
-            n1,
-            &format!("config create --label a=b motd {}", file.display()),
-        )?;
-        let shown = docker("secret inspect key")?;
-        ensure!(
-            !shown.contains("Data"),
-            "the output contains the secret: {shown}"
-        );
-        let shown = docker("config inspect --pretty motd")?;
-        stage.says("docker shows the config", &shown, &["motd", "welcome"])?;
+pub fn files_of_secrets_and_configs_are_only_on_hosts_whose_tasks_use_them(
+    stage: &Stage,
+) -> Result<()> {
+    let (n1, n2) = (stage.host(1)?, stage.host(2)?);
+    let docker = |words: &str| lab::docker(n1, Daemon::Orchd).words(words).ok();
+    let script = format!("printf %s {SECRET} | docker secret create key -");
+    lab::shell(n1, &script).ok()?;
+    let file = n1.state().join("motd");
+    fs::write(&file, "welcome\n")?;
+    stage.orchctl(
+        n1,
+        &format!("config create --label a=b motd {}", file.display()),
+    )?;
+    let shown = docker("secret inspect key")?;
+    ensure!(
+        !shown.contains("Data"),
+        "the output contains the secret: {shown}"
+    );
+    let shown = docker("config inspect --pretty motd")?;
+    stage.says("docker shows the config", &shown, &["motd", "welcome"])?;
 
-        stage.orchctl(
-            n1,
-            "service create --name web --constraint node.hostname==n2 --secret key --config \
-             source=motd,target=/etc/motd,mode=0400,uid=5 busybox:1.35 sleep 1000000",
-        )?;
-        let task = stage.running("web", 1)?.remove(0);
-        let read = stage.inside(&task, "cat /run/secrets/key /etc/motd")?;
-        let expected = format!("{SECRET}welcome\n");
-        ensure!(read.stdout == expected, "{}", read.shown());
-        let mode = stage.inside(&task, "stat -c %a:%u /run/secrets/key /etc/motd")?;
-        ensure!(mode.stdout == "444:0\n400:5\n", "{}", mode.shown());
-        until_held(stage, n2, 2)?;
-        let folder = format!("{}/orchd/files", n2.run().display());
-        let access = n2.cmd("stat")?.args(["-c", "%a", &folder]).ok()?;
+    stage.orchctl(
+        n1,
+        "service create --name web --constraint node.hostname==n2 --secret key --config \
+         source=motd,target=/etc/motd,mode=0400,uid=5 busybox:1.35 sleep 1000000",
+    )?;
+    let task = stage.running("web", 1)?.remove(0);
+    let read = stage.inside(&task, "cat /run/secrets/key /etc/motd")?;
+    let expected = format!("{SECRET}welcome\n");
+    ensure!(read.stdout == expected, "{}", read.shown());
+    let mode = stage.inside(&task, "stat -c %a:%u /run/secrets/key /etc/motd")?;
+    ensure!(mode.stdout == "444:0\n400:5\n", "{}", mode.shown());
+    until_held(stage, n2, 2)?;
+    let folder = format!("{}/orchd/files", n2.run().display());
+    let access = n2.cmd("stat")?.args(["-c", "%a", &folder]).ok()?;
+    ensure!(
+        access.trim() == "700",
+        "other users can enter {folder}: {access}"
+    );
+    until_held(stage, n1, 0)?;
+    for host in [n1, n2] {
+        let found = Cmd::new("grep")
+            .args(["-rl", SECRET])
+            .arg(host.state())
+            .output()?;
         ensure!(
-            access.trim() == "700",
-            "other users can enter {folder}: {access}"
+            found.stdout.is_empty(),
+            "the secret is on a disk: {}",
+            found.shown()
         );
-        until_held(stage, n1, 0)?;
-        for host in [n1, n2] {
-            let found = Cmd::new("grep")
-                .args(["-rl", SECRET])
-                .arg(host.state())
-                .output()?;
-            ensure!(
-                found.stdout.is_empty(),
-                "the secret is on a disk: {}",
-                found.shown()
-            );
-        }
+    }
 
-        refused(
-            stage,
-            n1,
-            "secret rm key",
-            &["in use by the following service: web"],
-        )?;
-        stage.orchctl(n1, "service rm web")?;
-        until_held(stage, n2, 0)?;
-        stage.orchctl(n1, "secret rm key")?;
-        docker("config rm motd").map(drop)
-    })
+    refused(
+        stage,
+        n1,
+        "secret rm key",
+        &["in use by the following service: web"],
+    )?;
+    stage.orchctl(n1, "service rm web")?;
+    until_held(stage, n2, 0)?;
+    stage.orchctl(n1, "secret rm key")?;
+    docker("config rm motd").map(drop)
 }
 
 #[test]

@@ -5,50 +5,49 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab;
-use orch_lab::story::stage::contains;
+use orch_lab::story::stage::{Stage, contains};
 use serde_json::Value;
 
 use crate::harness::in_swarm;
 
-#[test]
-fn orchctl_why_explains_waiting_tasks_and_orchctl_plan_predicts_changes() -> Result<()> {
-    in_swarm(2, |stage| {
-        let n1 = stage.host(1)?;
-        let create = "service create --detach --no-resolve-image --stop-grace-period 1s";
-        let web = "--name web --replicas 2 busybox:1.35 sleep 1000000";
-        stage.orchctl(n1, &format!("{create} {web}"))?;
-        stage.running("web", 2)?;
+pub fn orchctl_why_explains_waiting_tasks_and_orchctl_plan_predicts_changes(
+    stage: &Stage,
+) -> Result<()> {
+    let n1 = stage.host(1)?;
+    let create = "service create --detach --no-resolve-image --stop-grace-period 1s";
+    let web = "--name web --replicas 2 busybox:1.35 sleep 1000000";
+    stage.orchctl(n1, &format!("{create} {web}"))?;
+    stage.running("web", 2)?;
 
-        let lost = stage.orchctl(n1, "plan lose n2")?;
-        contains(&lost, &["would move from n2 to n1"])?;
-        let shrunk = stage.orchctl(n1, "plan service scale web=1")?;
-        contains(&shrunk, &["would stop on"])?;
-        let plan = "plan service update --constraint-add node.labels.disk==ssd web";
-        let stuck = stage.orchctl(n1, plan)?;
-        contains(&stuck, &["would wait: no suitable node"])?;
-        stage.running("web", 2)?;
+    let lost = stage.orchctl(n1, "plan lose n2")?;
+    contains(&lost, &["would move from n2 to n1"])?;
+    let shrunk = stage.orchctl(n1, "plan service scale web=1")?;
+    contains(&shrunk, &["would stop on"])?;
+    let plan = "plan service update --constraint-add node.labels.disk==ssd web";
+    let stuck = stage.orchctl(n1, plan)?;
+    contains(&stuck, &["would wait: no suitable node"])?;
+    stage.running("web", 2)?;
 
-        let picky = "--name picky --constraint node.labels.disk==ssd busybox:1.35 sleep 1000000";
-        stage.orchctl(n1, &format!("{create} {picky}"))?;
-        let why = "why picky";
-        let wanted = [
-            "0 of 1 tasks run",
-            "picky.1",
-            "constraint not met: node.labels.disk==ssd",
-        ];
-        stage.orchctl_until(
-            n1,
-            why,
-            "`why` names the constraint that no node matches",
-            |text| contains(text, &wanted),
-        )?;
-        stage.orchctl(n1, "node update --label-add disk=ssd n2")?;
-        stage.running("picky", 1)?;
-        contains(
-            &stage.orchctl(n1, why)?,
-            &["1 of 1 tasks run", "could run there"],
-        )
-    })
+    let picky = "--name picky --constraint node.labels.disk==ssd busybox:1.35 sleep 1000000";
+    stage.orchctl(n1, &format!("{create} {picky}"))?;
+    let why = "why picky";
+    let wanted = [
+        "0 of 1 tasks run",
+        "picky.1",
+        "constraint not met: node.labels.disk==ssd",
+    ];
+    stage.orchctl_until(
+        n1,
+        why,
+        "`why` names the constraint that no node matches",
+        |text| contains(text, &wanted),
+    )?;
+    stage.orchctl(n1, "node update --label-add disk=ssd n2")?;
+    stage.running("picky", 1)?;
+    contains(
+        &stage.orchctl(n1, why)?,
+        &["1 of 1 tasks run", "could run there"],
+    )
 }
 
 #[test]

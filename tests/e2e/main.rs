@@ -54,6 +54,7 @@ mod schedules;
 mod sdk;
 mod service_options;
 mod shared_ports;
+mod shared_swarm;
 mod sharing;
 mod shells;
 mod stack_layouts;

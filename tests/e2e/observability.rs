@@ -157,44 +157,41 @@ fn through(host: Host) -> (String, String, &'static str) {
     )
 }
 
-#[test]
-fn net_trace_predicts_what_happens_to_packets() -> Result<()> {
-    in_swarm(2, |stage| {
-        scene(stage)?;
-        let (n1, n2) = (stage.host(1)?, stage.host(2)?);
-        let client = &stage.running("client", 1)?[0];
-        let from = &client.id;
-        let unused = unused_address(client)?;
-        for (to, command, verdict) in [
-            (
-                "web:6379".to_owned(),
-                "redis-cli -h web ping".to_owned(),
-                "delivered",
-            ),
-            (
-                "web".to_owned(),
-                "ping -c 1 -W 2 web".to_owned(),
-                "answered",
-            ),
-            (
-                unused.clone(),
-                format!("ping -c 1 -W 2 {unused}"),
-                "refused",
-            ),
-            through(n1),
-            through(n2),
-        ] {
-            let words = format!("net trace {from} {to} --format json");
-            let trace: Value = serde_json::from_str(&stage.orchctl(n1, &words)?)?;
-            let last = trace["hops"].as_array().and_then(|hops| hops.last());
-            let traced = &last.context("a hop")?["outcomes"][0]["verdict"];
-            ensure!(traced == verdict, "{to}: {trace}");
-            let done = stage.script(client, &command)?;
-            let works = done.stdout.contains("PONG") || done.stdout.contains(" 0% packet loss");
-            ensure!(works == (verdict != "refused"), "{to}: {}", done.shown());
-        }
-        Ok(())
-    })
+pub fn net_trace_predicts_what_happens_to_packets(stage: &Stage) -> Result<()> {
+    scene(stage)?;
+    let (n1, n2) = (stage.host(1)?, stage.host(2)?);
+    let client = &stage.running("client", 1)?[0];
+    let from = &client.id;
+    let unused = unused_address(client)?;
+    for (to, command, verdict) in [
+        (
+            "web:6379".to_owned(),
+            "redis-cli -h web ping".to_owned(),
+            "delivered",
+        ),
+        (
+            "web".to_owned(),
+            "ping -c 1 -W 2 web".to_owned(),
+            "answered",
+        ),
+        (
+            unused.clone(),
+            format!("ping -c 1 -W 2 {unused}"),
+            "refused",
+        ),
+        through(n1),
+        through(n2),
+    ] {
+        let words = format!("net trace {from} {to} --format json");
+        let trace: Value = serde_json::from_str(&stage.orchctl(n1, &words)?)?;
+        let last = trace["hops"].as_array().and_then(|hops| hops.last());
+        let traced = &last.context("a hop")?["outcomes"][0]["verdict"];
+        ensure!(traced == verdict, "{to}: {trace}");
+        let done = stage.script(client, &command)?;
+        let works = done.stdout.contains("PONG") || done.stdout.contains(" 0% packet loss");
+        ensure!(works == (verdict != "refused"), "{to}: {}", done.shown());
+    }
+    Ok(())
 }
 
 #[test]

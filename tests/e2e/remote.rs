@@ -9,7 +9,6 @@ use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::Cmd;
 
 use crate::guide::page::Page;
-use crate::harness::in_swarm;
 
 const PORT: u16 = 2376;
 
@@ -71,29 +70,28 @@ fn outside(host: Host, program: &str) -> Result<Cmd> {
     Ok(command.env_remove("DOCKER_CONTEXT"))
 }
 
-#[test]
-fn docker_cli_needs_a_trusted_client_certificate_to_use_the_api_over_tcp() -> Result<()> {
-    in_swarm(1, |stage: &Stage| {
-        let n1 = stage.host(1)?;
-        let folder = n1.state().join("tls");
-        serve(n1, &folder)?;
-        let script = outside(n1, "sh")?.args(["-c", SESSION]);
-        let session = script
-            .env("DOCKER_TLS_VERIFY", "1")
-            .env("DOCKER_CERT_PATH", &folder)
-            .output()?;
-        ensure!(session.success(), "{}", session.shown());
-        contains(&session.stdout, &["1.51", "1/1", "hostname"])?;
+pub fn docker_cli_needs_a_trusted_client_certificate_to_use_the_api_over_tcp(
+    stage: &Stage,
+) -> Result<()> {
+    let n1 = stage.host(1)?;
+    let folder = n1.state().join("tls");
+    serve(n1, &folder)?;
+    let script = outside(n1, "sh")?.args(["-c", SESSION]);
+    let session = script
+        .env("DOCKER_TLS_VERIFY", "1")
+        .env("DOCKER_CERT_PATH", &folder)
+        .output()?;
+    ensure!(session.success(), "{}", session.shown());
+    contains(&session.stdout, &["1.51", "1/1", "hostname"])?;
 
-        let plain = outside(n1, "docker")?.arg("info").output()?.shown();
-        contains(&plain, &["Client sent an HTTP request to an HTTPS server"])?;
-        let other = n1.state().join("other");
-        make_certificates(n1, &other)?;
-        let stranger = outside(n1, "docker")?.arg("--tlsverify");
-        let stranger = stranger.arg("--tlscacert").arg(folder.join("ca.pem"));
-        let stranger = stranger.arg("--tlscert").arg(other.join("cert.pem"));
-        let stranger = stranger.arg("--tlskey").arg(other.join("key.pem"));
-        let refused = stranger.arg("info").output()?.shown();
-        contains(&refused, &["remote error: tls"])
-    })
+    let plain = outside(n1, "docker")?.arg("info").output()?.shown();
+    contains(&plain, &["Client sent an HTTP request to an HTTPS server"])?;
+    let other = n1.state().join("other");
+    make_certificates(n1, &other)?;
+    let stranger = outside(n1, "docker")?.arg("--tlsverify");
+    let stranger = stranger.arg("--tlscacert").arg(folder.join("ca.pem"));
+    let stranger = stranger.arg("--tlscert").arg(other.join("cert.pem"));
+    let stranger = stranger.arg("--tlskey").arg(other.join("key.pem"));
+    let refused = stranger.arg("info").output()?.shown();
+    contains(&refused, &["remote error: tls"])
 }

@@ -7,18 +7,13 @@ use orch_lab::lab::Daemon;
 use orch_lab::story::stage::Stage;
 use xtask_base::cmd::Cmd;
 
-use crate::harness::in_swarm;
-
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/sdk.py");
 
-#[test]
-fn dockers_python_sdk_manages_the_cluster() -> Result<()> {
-    in_swarm(1, |stage: &Stage| {
-        let socket = stage.host(1)?.socket(Daemon::Orchd);
-        let address = format!("unix://{}", socket.display());
-        let python = Cmd::new("/usr/bin/python3").arg(PROGRAM).arg(address);
-        let output = python.limit(Duration::from_secs(120)).output()?;
-        ensure!(output.success(), "{}", output.shown());
-        Ok(())
-    })
+pub fn dockers_python_sdk_manages_the_cluster(stage: &Stage) -> Result<()> {
+    let socket = stage.host(1)?.socket(Daemon::Orchd);
+    let address = format!("unix://{}", socket.display());
+    let python = Cmd::new("/usr/bin/python3").arg(PROGRAM).arg(address);
+    let output = python.limit(Duration::from_secs(120)).output()?;
+    ensure!(output.success(), "{}", output.shown());
+    Ok(())
 }

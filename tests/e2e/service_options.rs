@@ -109,37 +109,36 @@ fn endpoint_options_set_affinity_and_allowed_clients_of_a_published_port() -> Re
     })
 }
 
-#[test]
-fn hostname_has_a_plain_ipv4_address_in_each_network_when_the_process_starts() -> Result<()> {
-    in_swarm(1, |stage| {
-        let manager = stage.host(1)?;
-        let operator = crate::volumes::Operator { stage, manager };
-        operator.run(
-            "orchctl network create -d overlay front
-             orchctl network create -d overlay --internal back",
-        )?;
-        for (name, flags) in [
-            ("plain", ""),
-            ("fqdn", "--hostname app.example.com"),
-            ("ipv4", "--sysctl net.ipv6.conf.all.disable_ipv6=1"),
-        ] {
-            operator.run(&format!(
-                "orchctl service create -d --init --name {name} {flags} --replicas 2 \
-                 --network front --network back busybox:1.35 \
-                 sh -c '(grep $HOSTNAME /etc/hosts || echo none) >/own; sleep 1d'"
-            ))?;
-            for task in stage.running(name, 2)? {
-                let addresses = wait::until("the task's copy of its entries", secs(30), || {
-                    let copied = stage.script(&task, "cut -f1 /own")?.stdout;
-                    ensure(!copied.is_empty(), "it is not written yet")?;
-                    Ok(copied)
-                })?;
-                let is_plain = addresses.lines().count() == 2 && !addresses.contains(':');
-                ensure(is_plain, format!("{name}: {addresses}"))?;
-            }
+pub fn hostname_has_a_plain_ipv4_address_in_each_network_when_the_process_starts(
+    stage: &Stage,
+) -> Result<()> {
+    let manager = stage.host(1)?;
+    let operator = crate::volumes::Operator { stage, manager };
+    operator.run(
+        "orchctl network create -d overlay front
+         orchctl network create -d overlay --internal back",
+    )?;
+    for (name, flags) in [
+        ("plain", ""),
+        ("fqdn", "--hostname app.example.com"),
+        ("ipv4", "--sysctl net.ipv6.conf.all.disable_ipv6=1"),
+    ] {
+        operator.run(&format!(
+            "orchctl service create -d --init --name {name} {flags} --replicas 2 \
+             --network front --network back busybox:1.35 \
+             sh -c '(grep $HOSTNAME /etc/hosts || echo none) >/own; sleep 1d'"
+        ))?;
+        for task in stage.running(name, 2)? {
+            let addresses = wait::until("the task's copy of its entries", secs(30), || {
+                let copied = stage.script(&task, "cut -f1 /own")?.stdout;
+                ensure(!copied.is_empty(), "it is not written yet")?;
+                Ok(copied)
+            })?;
+            let is_plain = addresses.lines().count() == 2 && !addresses.contains(':');
+            ensure(is_plain, format!("{name}: {addresses}"))?;
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 #[test]
