@@ -6,8 +6,9 @@ use orch_lab::lab::{self, Daemon, Host, Options, address, links};
 use orch_lab::story::names;
 use orch_lab::story::stage::Stage;
 
+use crate::faults::Fault;
 use crate::group::await_managers;
-use crate::harness::in_watched_lab;
+use crate::harness::in_lab_with;
 
 /// Makes a swarm of three managers without fixed addresses, as users of DHCP do. The first manager
 /// advertises the address of a network device, and orchd finds the addresses of the others.
@@ -97,11 +98,8 @@ fn floating_addresses_are_avoided(stage: &Stage, asked: Host, host: Host) -> Res
 #[test]
 fn managers_without_a_fixed_address_stay_in_their_swarm_when_their_addresses_change() -> Result<()>
 {
-    in_watched_lab(Options::daemons(3), |stage, watch| {
+    in_lab_with(Options::daemons(3), &[Fault::LostAddress], |stage| {
         lab::expect_error("this host lost its cluster address")?;
-        // `watch` is the harness's monitor, which keeps connections open between the hosts and
-        // fails the test if one breaks. New addresses would break them, so the test ends it first.
-        watch.end()?;
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let [n1, n2, n3] = all;
         form(stage, &all)?;
@@ -159,9 +157,8 @@ fn managers_without_a_fixed_address_stay_in_their_swarm_when_their_addresses_cha
 
 #[test]
 fn worker_finds_its_only_manager_at_a_new_address_after_set_address() -> Result<()> {
-    in_watched_lab(Options::daemons(2), |stage, watch| {
+    in_lab_with(Options::daemons(2), &[Fault::LostAddress], |stage| {
         lab::expect_error("this host lost its cluster address")?;
-        watch.end()?;
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "swarm init")?;
         let token = stage.orchctl(n1, "swarm join-token --quiet worker")?;

@@ -89,7 +89,7 @@ impl Terminal<'_> {
 fn sample_shop_moves_from_docker_swarm_without_a_lost_order_and_a_service_can_move_back()
 -> Result<()> {
     let options = Options::daemons(HOSTS.len().try_into()?);
-    in_watched_lab(options, |stage, mut watch| {
+    in_watched_lab(options, |stage, watch| {
         // Allows that packets to killed tasks are dropped: when a service moves back to the Swarm,
         // orchd kills its tasks if they ignore their stop signal. Other checks count lost requests
         // and orders.
@@ -140,7 +140,7 @@ fn sample_shop_moves_from_docker_swarm_without_a_lost_order_and_a_service_can_mo
         let log = std::fs::read_to_string(stage.host(1)?.log(Daemon::Orchd))?;
         let is_clean = ensure(!log.contains("restored=\"route"), "a route was put back");
         stage.holds("the route of a new network is no repair", is_clean)?;
-        watch.end()
+        Ok(())
     })
 }
 

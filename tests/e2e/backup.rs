@@ -10,7 +10,8 @@ use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::harness::in_watched_lab;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// Tries to restore the swarm on one of its members, while it still runs, and with a wrong key or
 /// file. Each attempt must be refused with its reason.
@@ -82,9 +83,7 @@ fn on(stage: &Stage, tasks: &[Task], host: Host) -> Result<Task> {
 
 #[test]
 fn swarm_that_lost_its_only_manager_continues_from_its_backup() -> Result<()> {
-    in_watched_lab(Options::swarm(3), |stage, watch| {
-        // Losing the manager may drop packets, so the watch ends first.
-        watch.end()?;
+    in_lab_with(Options::swarm(3), &[Fault::MembershipChange], |stage| {
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
         stage.orchctl(

@@ -13,8 +13,9 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, probe};
 use orch_lab::story::stage::{SOON, Stage, contains, ensure};
 use xtask_base::wait;
 
+use crate::faults::Fault;
 use crate::group::{leader, three_managers};
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 
 const METRICS: &str = "127.0.0.1:9325";
 /// Responds with its slot, node and version. While `/slow` exists, it never ends a response. The
@@ -43,7 +44,7 @@ struct Web<'a> {
 /// Runs without the watch, because it kills daemons and servers.
 #[test]
 fn connections_avoid_slow_and_refusing_tasks_stay_near_and_survive_a_canary() -> Result<()> {
-    in_lab_with_faults(three_managers(), |stage| {
+    in_lab_with(three_managers(), &[Fault::MissingTasks], |stage| {
         let web = Web::create(stage)?;
         web.eventually("six requests reach six tasks", 6, |responses| {
             count(responses, "slot") == 6 && BTreeSet::from_iter(responses).len() == 6

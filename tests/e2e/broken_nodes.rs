@@ -8,7 +8,8 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::wait;
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::survival::script;
 
 /// Stateless tasks are replaced when a fault has lasted this long.
@@ -182,7 +183,7 @@ impl Scene<'_> {
 
 #[test]
 fn unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    in_lab_with(Options::swarm(3), &[Fault::MissingTasks], |stage| {
         let (manager, broken) = (stage.host(1)?, stage.host(2)?);
         let scene = Scene {
             stage,

@@ -9,7 +9,7 @@ use orch_lab::lab::{self, Daemon};
 use orch_lab::story::stage::{self, SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::{in_lab_with_faults, in_shared_swarm, in_swarm};
+use crate::harness::{in_lab, in_shared_swarm, in_swarm};
 
 #[test]
 fn service_logs_has_all_60000_lines_for_a_reader_that_begins_late() -> Result<()> {
@@ -46,7 +46,7 @@ fn first_list_after_a_restart_of_the_only_manager_has_its_last_change() -> Resul
             orchctl service rm many
         done
         orchctl service create --detach --name last --replicas 0 busybox:1.35 true";
-    in_lab_with_faults(lab::Options::swarm(1), |stage| {
+    in_lab(lab::Options::swarm(1), |stage| {
         let n1 = stage.host(1)?;
         lab::shell(n1, CHANGES).limit(secs(180)).ok()?;
         n1.kill(Daemon::Orchd)?;
@@ -121,7 +121,7 @@ fn past_events_of_the_engine_and_the_cluster_are_listed_by_time(stage: &Stage) -
 
 #[test]
 fn doctor_fails_on_a_host_whose_membership_file_is_damaged() -> Result<()> {
-    in_lab_with_faults(lab::Options::swarm(1), |stage| {
+    in_lab(lab::Options::swarm(1), |stage| {
         lab::expect_error("membership.json is damaged")?;
         let n1 = stage.host(1)?;
         n1.kill(Daemon::Orchd)?;

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Options};
 
 use crate::group::{await_managers, three_managers};
-use crate::harness::{in_lab, in_lab_with_faults, on_hosts};
+use crate::harness::{in_lab, on_hosts};
 use crate::survival::{MOVE, script};
 
 /// Size in MiB of the disk that has orchd's state folder. A file of the size [`FILLER`] leaves less
@@ -59,7 +59,7 @@ const FILL_UP: &str = "dd if=/dev/zero of=$1/filler bs=4k 2>/dev/null || true";
 
 #[test]
 fn manager_that_cannot_write_its_raft_log_reports_it_and_recovers_when_it_can() -> Result<()> {
-    in_lab_with_faults(three_managers(), |stage| {
+    in_lab(three_managers(), |stage| {
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let [n1, _, n3] = all;
         await_managers(stage, n1, &all)?;
@@ -105,7 +105,7 @@ fn manager_that_cannot_write_its_raft_log_reports_it_and_recovers_when_it_can() 
 
 #[test]
 fn doctor_fails_on_a_worker_whose_disk_is_full() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    in_lab(Options::swarm(2), |stage| {
         let n2 = stage.host(2)?;
         n2.kill(Daemon::Orchd)?;
         script(n2, MOVE, DISK)?;

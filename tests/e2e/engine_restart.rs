@@ -62,7 +62,7 @@ fn tasks_keep_their_connections_while_an_engine_with_live_restore_restarts() -> 
         live_restore: true,
         ..Options::swarm(2)
     };
-    in_watched_lab(options, |stage, mut watch| {
+    in_watched_lab(options, |stage, watch| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
         let publish = format!("--publish {PUBLISHED}:{PORT}/tcp --publish {PUBLISHED}:{PORT}/udp");
@@ -104,7 +104,7 @@ fn tasks_keep_their_connections_while_an_engine_with_live_restore_restarts() -> 
                 })?;
             }
         }
-        watch.end()
+        Ok(())
     })
 }
 

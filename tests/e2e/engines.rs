@@ -17,7 +17,7 @@ fn first_steps_of_the_demo_work_on_hosts_with_different_engine_releases() -> Res
         engines: Engine::all(),
         ..Options::daemons(3)
     };
-    in_watched_lab(options, |stage, mut watch| {
+    in_watched_lab(options, |stage, watch| {
         watch.expect_killed_tasks();
         story::play(stage.cluster.hosts(), 0..BEFORE_CRASH)?;
         finds_names_without_the_engine(stage)?;
@@ -25,7 +25,7 @@ fn first_steps_of_the_demo_work_on_hosts_with_different_engine_releases() -> Res
             knows_the_api(stage, host)?;
             starts_again(stage, host)?;
         }
-        watch.end()
+        Ok(())
     })
 }
 

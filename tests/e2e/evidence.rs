@@ -5,8 +5,9 @@ use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
+use crate::faults::Fault;
 use crate::group::three_managers;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 
 /// Fails four times, after 300 lines, and then stays up.
 const CRASH: &str = "echo >>/data/runs; run=$(wc -l </data/runs); seq 300; echo run $run; \
@@ -14,7 +15,7 @@ const CRASH: &str = "echo >>/data/runs; run=$(wc -l </data/runs); seq 300; echo 
 
 #[test]
 fn crash_logs_and_audit_records_outlive_their_task_and_their_manager() -> Result<()> {
-    in_lab_with_faults(three_managers(), |stage| {
+    in_lab_with(three_managers(), &[Fault::MembershipChange], |stage| {
         crashes_stay_readable(stage)?;
         changes_stay_on_record(stage)
     })

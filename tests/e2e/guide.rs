@@ -23,6 +23,7 @@ use orch_lab::story::stage::{SOON, Stage};
 use regex::Regex;
 use xtask_base::{wait, workspace};
 
+use crate::faults::Fault;
 use crate::harness::{in_watched_lab, on_hosts};
 use page::{Page, Step};
 use reader::Reader;
@@ -66,8 +67,7 @@ const PAGES: [&str; 35] = [
     "monitoring.md",
     "locked-managers.md",
 ];
-/// This page is tested last, because it cuts hosts off, which interrupts the connections that the
-/// test watches.
+/// This page is tested last, because it removes a node, whose packets the others then drop.
 const LOST_HOSTS: &str = "lost-hosts.md";
 /// This page continues with the two managers that [`LOST_HOSTS`] leaves.
 const BACKUP: &str = "backup-and-restore.md";
@@ -100,7 +100,7 @@ fn guide_pages_work_from_a_first_cluster_to_lost_hosts() -> Result<()> {
         for page in PAGES {
             play(stage, &reader, page)?;
         }
-        watch.end()?;
+        watch.allow(Fault::MembershipChange)?;
         play(stage, &reader, LOST_HOSTS)?;
         play(stage, &reader, BACKUP)
     })

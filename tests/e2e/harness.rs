@@ -8,6 +8,7 @@ use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
+use crate::faults::Fault;
 use crate::group;
 use crate::watch::Watch;
 
@@ -52,31 +53,45 @@ pub fn in_shared_swarm(count: u8, checks: &[Check]) -> Result<()> {
 /// Starts a lab with these options, runs the scenario `play` in it, and removes the lab. Also fails
 /// if the [`Watch`] finds unexpected drops or broken connections.
 pub fn in_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
-    in_watched_lab(options, |stage, watch| {
-        play(stage)?;
+    in_lab_with(options, &[], play)
+}
+
+/// Like [`in_lab`], for a scenario that causes `faults` on purpose. Drops that they do not explain
+/// still fail it.
+pub fn in_lab_with(
+    options: Options,
+    faults: &[Fault],
+    play: impl FnOnce(&Stage) -> Result<()>,
+) -> Result<()> {
+    watch_lab(options, faults, |stage, _| play(stage))
+}
+
+/// Like [`in_lab`], but the scenario gets the [`Watch`], to add connections or to allow a fault
+/// from some point on.
+pub fn in_watched_lab(
+    options: Options,
+    play: impl FnOnce(&Stage, &mut Watch) -> Result<()>,
+) -> Result<()> {
+    watch_lab(options, &[], play)
+}
+
+fn watch_lab(
+    options: Options,
+    faults: &[Fault],
+    play: impl FnOnce(&Stage, &mut Watch) -> Result<()>,
+) -> Result<()> {
+    run_lab(options, |stage| {
+        let mut watch = Watch::begin(stage.cluster.hosts(), faults)?;
+        if options.no_init {
+            watch.expect_joins();
+        }
+        play(stage, &mut watch)?;
         watch.end()
     })
 }
 
-/// Like [`in_lab`], but the scenario gets the [`Watch`], and may add connections to it. The watch
-/// reports its findings only when the scenario calls [`Watch::end`].
-pub fn in_watched_lab(
-    options: Options,
-    play: impl FnOnce(&Stage, Watch) -> Result<()>,
-) -> Result<()> {
-    let has_joins = options.no_init;
-    in_lab_with_faults(options, |stage| {
-        let mut watch = Watch::begin(stage.cluster.hosts())?;
-        if has_joins {
-            watch.expect_joins();
-        }
-        play(stage, watch)
-    })
-}
-
-/// Like [`in_lab`], for scenarios that drop packets or block connections on purpose. As in every
-/// lab, an error in orchd's log fails the scenario, unless [`lab::expect_error`] has named it.
-pub fn in_lab_with_faults(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
+/// An error in orchd's log fails the scenario, unless [`lab::expect_error`] has named it.
+fn run_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
     // An earlier scenario that panicked may have poisoned the lock. Its lab was removed all the
     // same.
     let _one = ONE_LAB.lock().unwrap_or_else(PoisonError::into_inner);

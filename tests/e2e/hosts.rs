@@ -11,8 +11,9 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::cmd::Output;
 use xtask_base::wait;
 
+use crate::faults::Fault;
 use crate::group::leader;
-use crate::harness::in_watched_lab;
+use crate::harness::in_lab_with;
 
 /// The state of a host, according to the managers: `ready`, `unknown` or `down`.
 fn state(stage: &Stage, host: Host) -> Result<String> {
@@ -100,10 +101,7 @@ fn cut_off_a_waiting_client(
 
 #[test]
 fn tasks_of_a_host_that_is_cut_off_are_replaced_and_end_when_it_returns() -> Result<()> {
-    in_watched_lab(Options::swarm(3), |stage, watch| {
-        // The watch checks that connections between the hosts stay open. Cutting a host off breaks
-        // them, so the watch ends first.
-        watch.end()?;
+    in_lab_with(Options::swarm(3), &[Fault::CutLink], |stage| {
         let n3 = stage.host(3)?;
         let (client, before) = begin(stage)?;
         let lost = on(stage, &before, n3)?;
@@ -170,8 +168,7 @@ fn tasks_of_a_host_that_is_cut_off_are_replaced_and_end_when_it_returns() -> Res
 
 #[test]
 fn tasks_of_a_lost_host_are_not_replaced_before_host_loss_delay() -> Result<()> {
-    in_watched_lab(Options::swarm(3), |stage, watch| {
-        watch.end()?;
+    in_lab_with(Options::swarm(3), &[Fault::CutLink], |stage| {
         let (n1, n3) = (stage.host(1)?, stage.host(3)?);
         let refused = stage.refused(n1, "swarm update --host-loss-delay 25h")?;
         stage.says("the delay can be a day at most", &refused, &["24h at most"])?;
@@ -221,8 +218,7 @@ fn cut_off_host_keeps_serving_local_clients_and_stops_stale_tasks_on_return() ->
         managers: 3,
         ..Options::swarm(4)
     };
-    in_watched_lab(options, |stage, watch| {
-        watch.end()?;
+    in_lab_with(options, &[Fault::CutLink], |stage| {
         let (n1, n4) = (stage.host(1)?, stage.host(4)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
         let there = "service create --detach --network net --constraint node.hostname==n4";

@@ -7,8 +7,9 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::Stage;
 use xtask_base::cmd::Cmd;
 
+use crate::faults::Fault;
 use crate::group::await_managers;
-use crate::harness::{in_watched_lab, on_hosts, refused};
+use crate::harness::{in_lab_with, on_hosts, refused};
 
 fn worker_token(stage: &Stage, manager: Host) -> Result<String> {
     Ok(stage
@@ -83,9 +84,7 @@ const COPY: &str = "two hosts have the identity";
 
 #[test]
 fn host_with_a_copied_state_folder_reports_that_and_the_original_keeps_working() -> Result<()> {
-    in_watched_lab(Options::swarm(3), |stage, watch| {
-        // The other hosts drop the packets of the copy, so the watch ends first.
-        watch.end()?;
+    in_lab_with(Options::swarm(3), &[Fault::LostAddress], |stage| {
         lab::expect_error(COPY)?;
         lab::expect_error("is not an address of this host")?;
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);

@@ -7,6 +7,7 @@ use orch_lab::lab::{self, Daemon, host::set_link};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
+use crate::faults::Fault;
 use crate::group::{leader, nodes, three_managers};
 use crate::harness::in_watched_lab;
 
@@ -109,7 +110,7 @@ fn service_logs_come_from_every_reachable_host_and_name_their_task() -> Result<(
             }
         }
         go_on_whoever_is_away(stage)?;
-        watch.end()?;
+        watch.allow(Fault::CutLink)?;
 
         set_link(n3, false)?;
         wait::until("n3 to be missed", SOON, || {

@@ -22,6 +22,7 @@ mod engine_restart;
 mod engines;
 mod evidence;
 mod external_authority;
+mod faults;
 mod files;
 mod floating;
 mod group;

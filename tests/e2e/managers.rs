@@ -9,15 +9,13 @@ use orch_lab::lab::{self, Daemon, Host, Options, probe};
 use orch_lab::story::stage::SOON;
 use xtask_base::wait;
 
+use crate::faults::Fault;
 use crate::group::{await_managers, leader, services, three_managers};
-use crate::harness::{in_lab, in_watched_lab};
+use crate::harness::{in_lab, in_lab_with};
 
 #[test]
 fn isolated_leader_refuses_writes_and_its_return_does_not_unseat_the_new_leader() -> Result<()> {
-    in_watched_lab(three_managers(), |stage, watch| {
-        // The watch checks that connections between the hosts stay open. Cutting a host off breaks
-        // them, so the watch ends first.
-        watch.end()?;
+    in_lab_with(three_managers(), &[Fault::CutLink], |stage| {
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         await_managers(stage, all[0], &all)?;
         let cut = leader(stage, all[0])?;
@@ -171,10 +169,8 @@ fn nodes_keep_their_containers_when_they_are_promoted_and_demoted() -> Result<()
 
 #[test]
 fn manager_demoted_and_promoted_while_it_is_cut_off_returns_with_a_vote() -> Result<()> {
-    in_watched_lab(three_managers(), |stage, watch| {
-        // The watch checks that connections between the hosts stay open. Cutting a host off breaks
-        // them, so the watch ends first.
-        watch.end()?;
+    let faults = &[Fault::CutLink, Fault::MembershipChange];
+    in_lab_with(three_managers(), faults, |stage| {
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         await_managers(stage, all[0], &all)?;
         let away = all[2];

@@ -83,8 +83,7 @@ fn restart(host: Host, access: &Access, further: &[String]) -> Result<usize> {
     Ok(start)
 }
 
-/// Checks that orchd's log is JSON from the byte `start` on. Also looks for errors, because the
-/// watch finds them only in a log of text.
+/// Checks that orchd's log is JSON from the byte `start` on.
 fn log_is_json(host: Host, start: usize) -> Result<()> {
     let log = fs::read_to_string(host.log(Daemon::Orchd))?;
     let log = log.get(start..).context("the log has become shorter")?;

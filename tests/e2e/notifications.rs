@@ -12,7 +12,7 @@ use xtask_base::cmd::{Background, Cmd};
 use xtask_base::{ntfy, wait, workspace};
 
 use crate::group;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 /// It is in the URLs, and in the output of the task that crashes.
 const SECRET: &str = "swordfish";
@@ -23,7 +23,7 @@ const TOPIC: &str = "9080/swordfish/json?poll=1";
 
 #[test]
 fn receivers_learn_once_of_the_beginning_and_the_end_of_a_problem() -> Result<()> {
-    in_lab_with_faults(group::three_managers(), |stage| {
+    in_lab(group::three_managers(), |stage| {
         let (n2, servers) = (stage.host(2)?, Servers::start()?);
         group::await_managers(stage, n2, stage.cluster.hosts())?;
         add_receivers(stage, n2)?;

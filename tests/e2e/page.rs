@@ -38,7 +38,7 @@ struct Visit<'a> {
 
 #[test]
 fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> {
-    in_watched_lab(orch_lab::lab::Options::swarm(2), |stage, mut watch| {
+    in_watched_lab(orch_lab::lab::Options::swarm(2), |stage, watch| {
         watch.expect_denials();
         let host = stage.host(1)?;
         let page = Server { host, port: PORT };
@@ -73,7 +73,7 @@ fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> 
         stage.holds("the page was never reloaded", stage::ensure(same, "it was"))?;
         visit.is_guarded()?;
         visit.acts_within_its_role()?;
-        watch.end()
+        Ok(())
     })
 }
 

@@ -7,7 +7,8 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 /// Waits until a service has a primary other than `old`.
@@ -35,7 +36,7 @@ pub fn report(times: &str) {
 
 #[test]
 fn clients_follow_the_primary_by_an_http_or_command_check() -> Result<()> {
-    in_lab_with_faults(lab::Options::swarm(2), |stage| {
+    in_lab_with(lab::Options::swarm(2), &[Fault::MissingTasks], |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);
         let operator = Operator { stage, manager };
         operator.run(

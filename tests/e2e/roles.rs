@@ -9,8 +9,9 @@ use orch_lab::lab::{Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
+use crate::faults::Fault;
 use crate::guide::reader::Reader;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 
 const STACK: &str = "
 services:
@@ -66,7 +67,7 @@ fn deployer_runs_its_stack_from_another_machine_and_nothing_else() -> Result<()>
         bystanders: 1,
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::MembershipChange], |stage| {
         Reader::new(stage.cluster.hosts())?;
         let (manager, machine) = (stage.host(1)?, stage.host(3)?);
         let project = Project::copy(machine, "tests/e2e/compose/projects/site")?;

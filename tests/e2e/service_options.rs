@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::place::Place;
 use orch_lab::lab::{self, CLIENT, Daemon, client_address, host, probe};
 use orch_lab::story::cluster::Task;
@@ -16,6 +17,7 @@ use orch_lab::story::names;
 use orch_lab::story::stage::{Stage, ensure};
 use xtask_base::wait::{self, secs};
 
+use crate::faults::Fault;
 use crate::harness::{in_swarm, in_watched_lab};
 
 /// The port on which a process of a host listens in these scenarios.
@@ -81,7 +83,8 @@ fn endpoint_options_set_affinity_and_allowed_clients_of_a_published_port() -> Re
             ensure(met.len() > 1, format!("{met:?}"))
         });
         stage.holds("without affinity, a client reaches several tasks", several)?;
-        watch.end()?;
+        watch.allow(Fault::Drops(DropReason::SourceDenied))?;
+        watch.allow(Fault::MissingTasks)?;
 
         let deny = format!(
             "service update --endpoint-opt publish.6379/tcp.deny={} redis",

@@ -204,7 +204,7 @@ fn finds_names_of_the_ninth_network(stage: &Stage, host: Host) -> Result<()> {
 fn udp_client_on_the_host_reaches_a_port_that_is_published_later() -> Result<()> {
     const SEND: &str = "exec 3<>/dev/udp/127.0.0.1/8125
         while :; do echo hello >&3; sleep 0.1; done 2>/dev/null";
-    in_watched_lab(orch_lab::lab::Options::swarm(1), |stage, mut watch| {
+    in_watched_lab(orch_lab::lab::Options::swarm(1), |stage, watch| {
         watch.expect_limited_refusals();
         let n1 = stage.host(1)?;
         let _client = n1.cmd("bash")?.args(["-c", SEND]).background()?;
@@ -222,6 +222,6 @@ fn udp_client_on_the_host_reaches_a_port_that_is_published_later() -> Result<()>
         let claim = "datagrams of a socket that was connected earlier arrive";
         let length = stage.holds(claim, received)?;
         ensure!(buffer[..length] == *b"hello\n", "{:?}", &buffer[..length]);
-        watch.end()
+        Ok(())
     })
 }

@@ -4,16 +4,20 @@ use anyhow::Result;
 use orch_lab::lab::Options;
 use orch_lab::story::{self, BEFORE_NODE_FAILURE, STEPS};
 
+use crate::faults::Fault;
 use crate::harness::in_watched_lab;
 
 #[test]
 fn all_steps_of_the_demo_work() -> Result<()> {
-    in_watched_lab(Options::daemons(3), |stage, mut watch| {
+    in_watched_lab(Options::daemons(3), |stage, watch| {
         watch.expect_killed_tasks();
         let hosts = stage.cluster.hosts();
-        // The watch has connections to the node that gets lost.
         story::play(hosts, 0..BEFORE_NODE_FAILURE)?;
-        watch.end()?;
-        story::play(hosts, BEFORE_NODE_FAILURE..STEPS.len())
+        watch.allow(Fault::CutLink)?;
+        // The last step removes the counters that the watch reads.
+        let last = STEPS.len() - 1;
+        story::play(hosts, BEFORE_NODE_FAILURE..last)?;
+        watch.check_drops()?;
+        story::play(hosts, last..STEPS.len())
     })
 }

@@ -14,8 +14,9 @@ use xtask_base::cmd::{Background, Cmd};
 use xtask_base::wait;
 
 use crate::clients::{self, Progress};
+use crate::faults::Fault;
 use crate::group::{await_managers, leader, three_managers};
-use crate::harness::{in_lab, in_watched_lab};
+use crate::harness::{in_lab, in_lab_with};
 
 /// Number of writes that each manager must acknowledge before the next failure.
 const SOME: usize = 20;
@@ -142,10 +143,7 @@ fn fill_disk(stage: &Stage, all: &[Host], clients: &Progress) -> Result<()> {
 #[test]
 fn acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk()
 -> Result<()> {
-    in_watched_lab(three_managers(), |stage, watch| {
-        // The watch checks that connections between the hosts stay open. Cutting hosts off breaks
-        // them, so the watch ends first.
-        watch.end()?;
+    in_lab_with(three_managers(), &[Fault::CutLink], |stage| {
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         for host in all {
             await_managers(stage, host, &all)?;

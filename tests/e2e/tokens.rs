@@ -6,7 +6,7 @@ use orch_lab::lab::Options;
 use orch_lab::lab::projects::Project;
 use orch_lab::story::stage::contains;
 
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 const SETUP: &str = r#"
 cat >compose.yaml <<'END'
@@ -48,7 +48,7 @@ type Shell<'a> = &'a dyn Fn(&str) -> Result<String>;
 
 #[test]
 fn token_gets_what_a_refusal_lists_and_routine_work_is_not_refused() -> Result<()> {
-    in_lab_with_faults(Options::swarm(1), |stage| {
+    in_lab(Options::swarm(1), |stage| {
         let host = stage.host(1)?;
         let project = Project::copy(host, "tests/e2e/compose/projects/site")?;
         let typed = |script: &str| stage.typed(host, &project, script);

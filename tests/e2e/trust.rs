@@ -13,6 +13,7 @@ use xtask_base::cmd::{Cmd, Output};
 use xtask_base::wait;
 
 use crate::clients;
+use crate::faults::Fault;
 use crate::group::{await_managers, leader, nodes};
 use crate::harness::{in_lab, in_watched_lab, on_hosts};
 use crate::survival::{clock, set_clock};
@@ -162,7 +163,7 @@ fn docker_cli_rotates_the_ca_and_old_tokens_become_invalid() -> Result<()> {
         let trusted = docker(managers[0], "node ls --format {{.TLSStatus}}").ok()?;
         ensure!(trusted.split_whitespace().eq(["Ready"; 4]), "{trusted}");
         no_node_was_refused(stage.cluster.hosts())?;
-        watch.end()?;
+        watch.allow(Fault::MembershipChange)?;
 
         let second = token(managers[0])?;
         stage.orchctl(worker, "swarm leave")?;

@@ -200,7 +200,7 @@ fn packets_to_a_task_with_the_capability_net_admin_arrive_by_the_tunnel_device()
 
 #[test]
 fn large_ping_eventually_reaches_a_host_whose_mtu_is_smaller_than_the_senders() -> Result<()> {
-    in_watched_lab(Options::swarm(2), |stage, mut watch| {
+    in_watched_lab(Options::swarm(2), |stage, watch| {
         watch.expect_smaller_mtu();
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
@@ -215,6 +215,6 @@ fn large_ping_eventually_reaches_a_host_whose_mtu_is_smaller_than_the_senders() 
             ensure!(output.success(), "{}", output.shown());
             Ok(())
         })?;
-        watch.end()
+        Ok(())
     })
 }

@@ -7,7 +7,7 @@ use orch_lab::story::stage::SOON;
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 use crate::volumes::Operator;
 
 pub const MIB: u64 = 1 << 20;
@@ -46,7 +46,7 @@ fn nodes_report_their_limits_and_tasks_avoid_the_full_one() -> Result<()> {
         memory: Some(1024),
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab(options, |stage| {
         // It does not lead, so it must ask for the samples.
         let manager = stage.host(2)?;
         let operator = &Operator { stage, manager };

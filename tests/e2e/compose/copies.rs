@@ -5,12 +5,12 @@ use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 use crate::volumes::Operator;
 
 #[test]
 fn restore_can_be_undone_and_a_copy_belongs_to_the_project_with_its_name() -> Result<()> {
-    in_lab_with_faults(Options::swarm(1), |stage| {
+    in_lab(Options::swarm(1), |stage| {
         let manager = stage.host(1)?;
         let (operator, project) = (Operator { stage, manager }, project(manager, "copies")?);
         let typed = |script: &str| stage.typed(manager, &project, script);

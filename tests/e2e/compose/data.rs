@@ -9,7 +9,8 @@ use orch_lab::story::cluster::same;
 use orch_lab::story::stage::{Stage, contains};
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 struct Scene<'a> {
     stage: &'a Stage,
@@ -19,26 +20,24 @@ struct Scene<'a> {
 
 #[test]
 fn project_keeps_its_writes_and_outlives_the_node_that_built_it() -> Result<()> {
-    in_lab_with_faults(
-        Options {
-            managers: 3,
-            ..Options::swarm(3)
-        },
-        |stage| {
-            let host = stage.host(3)?;
-            let scene = Scene {
-                stage,
-                host,
-                project: project(host, "site")?,
-            };
-            scene.move_from_compose()?;
-            scene.second_up_changes_nothing()?;
-            scene.roll_and_roll_back()?;
-            scene.keep_writes()?;
-            scene.refuse_mistakes()?;
-            scene.lose_the_builder()
-        },
-    )
+    let options = Options {
+        managers: 3,
+        ..Options::swarm(3)
+    };
+    in_lab_with(options, &[Fault::CutLink], |stage| {
+        let host = stage.host(3)?;
+        let scene = Scene {
+            stage,
+            host,
+            project: project(host, "site")?,
+        };
+        scene.move_from_compose()?;
+        scene.second_up_changes_nothing()?;
+        scene.roll_and_roll_back()?;
+        scene.keep_writes()?;
+        scene.refuse_mistakes()?;
+        scene.lose_the_builder()
+    })
 }
 
 impl Scene<'_> {

@@ -5,11 +5,11 @@ use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 #[test]
 fn drain_moves_what_a_task_writes_as_it_stops() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    in_lab(Options::swarm(2), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "dump")?;
         let typed = |script: &str| stage.typed(host, &project, script);

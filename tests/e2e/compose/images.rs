@@ -11,7 +11,7 @@ use xtask_base::engines::Engine;
 use xtask_base::wait::{self, secs};
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 /// The bytes of all transfers for tasks and spare copies that a node has logged, in their order.
 fn transfers(host: Host) -> Result<Vec<u64>> {
@@ -38,7 +38,7 @@ fn pushed_image_reaches_both_stores_by_content_and_only_new_layers_travel() -> R
         engines: vec![newest, newest, newest, oldest].leak(),
         ..Options::swarm(4)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab(options, |stage| {
         let n1 = stage.host(1)?;
         lab::switch_image_store(stage.host(3)?)?;
         let scene = Scene {

@@ -5,7 +5,8 @@ use orch_lab::lab::{Options, host};
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::{in_lab, in_lab_with};
 
 /// `importing` starts an `up`, and returns when the job of its import exists.
 const PRELUDE: &str = r#"exec 2>&1
@@ -23,7 +24,7 @@ importing() {
 
 #[test]
 fn import_that_is_held_up_or_interrupted_leaves_no_partial_data() -> Result<()> {
-    in_lab_with_faults(Options::swarm(1), |stage| {
+    in_lab(Options::swarm(1), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "import")?;
         let says = |script: &str, wanted: &[&str]| {
@@ -60,7 +61,8 @@ fn import_that_is_held_up_or_interrupted_leaves_no_partial_data() -> Result<()> 
 
 #[test]
 fn local_files_replace_a_lost_volume_only_after_it_is_forgotten() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    let faults = &[Fault::CutLink, Fault::MembershipChange];
+    in_lab_with(Options::swarm(2), faults, |stage| {
         let host = stage.host(1)?;
         let project = project(host, "import")?;
         let typed = |script: &str| stage.typed(host, &project, script);

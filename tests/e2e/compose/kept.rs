@@ -4,11 +4,11 @@ use anyhow::{Result, ensure};
 use orch_lab::lab::Options;
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 #[test]
 fn data_outlasts_other_checkouts_edits_and_down() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    in_lab(Options::swarm(3), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "kept")?;
         let failures = [

@@ -5,8 +5,9 @@ use orch_lab::lab::{self, Daemon, Options};
 use orch_lab::story::stage::contains;
 
 use super::project;
+use crate::faults::Fault;
 use crate::guide::reader::Reader;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 
 #[test]
 fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
@@ -14,7 +15,7 @@ fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {
         bystanders: 1,
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::MissingTasks], |stage| {
         let (manager, laptop) = (stage.host(1)?, stage.host(3)?);
         Reader::new(stage.cluster.hosts())?;
         let project = project(laptop, "site")?;

@@ -19,12 +19,13 @@ use std::path::Path;
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::projects::{NGINX, POSTGRES, Project};
 use orch_lab::lab::{Daemon, Host, Options};
-use orch_lab::story::stage::Stage;
 use xtask_base::workspace;
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const PROJECTS: &str = "tests/e2e/compose/projects";
 
@@ -66,48 +67,50 @@ fn data_directories_move_in_with_their_times_and_hard_links() -> Result<()> {
 /// Plays each project's story with Compose on n4, and with orchd on n1 to n3. Only n1 has the
 /// larger images, so the other nodes must get them from there.
 fn compare(names: &[&str]) -> Result<()> {
-    in_lab_with_faults(
-        Options {
-            bystanders: 1,
-            ..Options::swarm(4)
-        },
-        |stage: &Stage| {
-            let (manager, single) = (stage.host(1)?, stage.host(4)?);
-            for host in [manager, single]
-                .into_iter()
-                .filter(|_| names.contains(&"shop"))
-            {
-                NGINX.import_into(host)?;
-                POSTGRES.import_into(host)?;
+    let options = Options {
+        bystanders: 1,
+        ..Options::swarm(4)
+    };
+    let faults = &[
+        Fault::MissingTasks,
+        Fault::Drops(DropReason::InternalNetwork),
+    ];
+    in_lab_with(options, faults, |stage| {
+        let (manager, single) = (stage.host(1)?, stage.host(4)?);
+        for host in [manager, single]
+            .into_iter()
+            .filter(|_| names.contains(&"shop"))
+        {
+            NGINX.import_into(host)?;
+            POSTGRES.import_into(host)?;
+        }
+        let compose = format!(
+            "docker -H unix://{} compose",
+            single.socket(Daemon::Engine).display()
+        );
+        let mut differences = Vec::new();
+        for name in names {
+            let (expected, answer) = thread::scope(|scope| {
+                let expected = scope.spawn(|| play(single, name, &compose));
+                let answer = play(manager, name, "orchctl compose");
+                (expected.join(), answer)
+            });
+            let expected = expected
+                .ok()
+                .context("the story panicked")?
+                .context("with Docker Compose")?;
+            let answer = answer.context("with orchd")?;
+            if !answer.is_empty() && answer == expected {
+                stage.holds(&format!("{name} answers the same:\n{answer}"), Ok(()))?;
+            } else {
+                differences.push(format!(
+                    "{name}: Docker Compose answers\n{expected}\nbut orchd\n{answer}"
+                ));
             }
-            let compose = format!(
-                "docker -H unix://{} compose",
-                single.socket(Daemon::Engine).display()
-            );
-            let mut differences = Vec::new();
-            for name in names {
-                let (expected, answer) = thread::scope(|scope| {
-                    let expected = scope.spawn(|| play(single, name, &compose));
-                    let answer = play(manager, name, "orchctl compose");
-                    (expected.join(), answer)
-                });
-                let expected = expected
-                    .ok()
-                    .context("the story panicked")?
-                    .context("with Docker Compose")?;
-                let answer = answer.context("with orchd")?;
-                if !answer.is_empty() && answer == expected {
-                    stage.holds(&format!("{name} answers the same:\n{answer}"), Ok(()))?;
-                } else {
-                    differences.push(format!(
-                        "{name}: Docker Compose answers\n{expected}\nbut orchd\n{answer}"
-                    ));
-                }
-            }
-            ensure!(differences.is_empty(), differences.join("\n"));
-            Ok(())
-        },
-    )
+        }
+        ensure!(differences.is_empty(), differences.join("\n"));
+        Ok(())
+    })
 }
 
 fn play(host: Host, name: &str, command: &str) -> Result<String> {

@@ -1,12 +1,14 @@
 //! The projects work as before with the network policy that orchd suggests for them.
 
 use anyhow::{Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::Options;
 use orch_lab::lab::projects::{NGINX, POSTGRES};
 use orch_lab::story::stage::contains;
 
 use super::play_with;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// Takes the place of `orchctl compose`. The first run of a story is in audit mode, and saves the
 /// suggestion before the project ends. The second one has the suggestion, and before the project
@@ -37,7 +39,12 @@ const COMPOSE: &str = r#"restricted() {
 
 #[test]
 fn projects_answer_the_same_with_their_suggested_policy() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    let faults = &[
+        Fault::MissingTasks,
+        Fault::PolicyDenials,
+        Fault::Drops(DropReason::InternalNetwork),
+    ];
+    in_lab_with(Options::swarm(3), faults, |stage| {
         let manager = stage.host(1)?;
         NGINX.import_into(manager)?;
         POSTGRES.import_into(manager)?;

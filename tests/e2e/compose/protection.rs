@@ -1,11 +1,13 @@
 //! One setting protects a project's data, and `plan lose` predicts what then happens.
 
 use anyhow::Result;
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::{Options, host};
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 #[test]
@@ -14,7 +16,8 @@ fn protected_project_recovers_as_planned_and_its_flags_outlive_down() -> Result<
         managers: 3,
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[Fault::CutLink, Fault::Drops(DropReason::LeaseExpired)];
+    in_lab_with(options, faults, |stage| {
         let manager = stage.host(1)?;
         let (operator, project) = (Operator { stage, manager }, project(manager, "protected")?);
         let typed = |script: &str| stage.typed(manager, &project, script);

@@ -5,11 +5,11 @@ use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 #[test]
 fn up_lists_all_problems_and_notices_a_rename_after_down() -> Result<()> {
-    in_lab_with_faults(Options::swarm(1), |stage| {
+    in_lab(Options::swarm(1), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "refused")?;
         let typed = |script: &str| stage.typed(host, &project, script);

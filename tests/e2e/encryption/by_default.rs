@@ -9,7 +9,8 @@ use xtask_base::wait;
 
 use super::capture::{Capture, SECRET};
 use super::{echo, expect_listed, is_echoed, upheavals};
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// The second host's port for the encrypted tunnel.
 const PORT: u16 = 4000;
@@ -20,7 +21,8 @@ const METRICS: &str = "127.0.0.1:9325";
 /// the new path.
 #[test]
 fn encrypted_ingress_works_between_different_ports_and_follows_a_smaller_path() -> Result<()> {
-    in_lab_with_faults(Options::daemons(2), |stage| {
+    let faults = &[Fault::EncryptionChange, Fault::DisturbedUnderlay];
+    in_lab_with(Options::daemons(2), faults, |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         let (metrics, port) = (
             format!("--metrics-addr={METRICS}"),

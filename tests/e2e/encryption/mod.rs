@@ -16,7 +16,8 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::{Cmd, Output};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use capture::{Capture, SECRET};
 use talkers::Talker;
 
@@ -43,7 +44,8 @@ networks:
 #[test]
 fn encrypted_network_leaks_no_plain_text_during_crashes_key_changes_a_join_and_node_rm()
 -> Result<()> {
-    in_lab_with_faults(Options::daemons(3), |stage| {
+    let faults = &[Fault::EncryptionChange, Fault::MembershipChange];
+    in_lab_with(Options::daemons(3), faults, |stage| {
         let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
         lab::form_cluster(&[n1, n2], 1)?;
         let capture = Capture::begin()?;

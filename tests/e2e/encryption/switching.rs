@@ -1,6 +1,7 @@
 //! A cluster with plain networks begins to encrypt, and one host's firewall is in the way.
 
 use anyhow::{Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::place::Place;
 use orch_lab::lab::{self, Daemon, Host, Options, probe};
 use orch_lab::story::stage::{SOON, Stage};
@@ -8,7 +9,8 @@ use xtask_base::wait;
 
 use super::capture::{Capture, SECRET};
 use super::{device, docker, expect_listed, expect_readable, prints, talkers};
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// The port of the test's server in the listener's container.
 const PORT: u16 = 7007;
@@ -23,7 +25,12 @@ fn network_in_use_can_be_encrypted_once_udp_2377_is_open_and_keeps_its_connectio
         managers: 2,
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[
+        Fault::EncryptionChange,
+        Fault::DisturbedUnderlay,
+        Fault::Drops(DropReason::NotEncrypted),
+    ];
+    in_lab_with(options, faults, |stage| {
         let (n1, n3) = (stage.host(1)?, stage.host(3)?);
         stage.orchctl(n1, "network create --driver overlay net")?;
         talkers::create(stage, "net")?;

@@ -10,7 +10,8 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
 use super::{CREATE, all_survive, holder};
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const ADDRESS: &str = "203.0.113.50";
@@ -49,7 +50,7 @@ fn cloud_routes_to(stage: &Stage, host: Host) -> Result<()> {
 
 #[test]
 fn address_stays_reachable_when_a_hook_fails_hangs_or_succeeds_late() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    in_lab_with(Options::swarm(3), &[Fault::MovedFloatingIp], |stage| {
         let [n1, n2, n3] = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let operator = &Operator { stage, manager: n1 };
         let warnings = ["runs orchd without --address-hook", "needs a quorum"];

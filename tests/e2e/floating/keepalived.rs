@@ -5,12 +5,13 @@ use orch_lab::floating::{Clients, Habit, await_address, start_keepalived, stop_k
 use orch_lab::lab::{self, Options};
 
 use super::all_survive;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 #[test]
 fn connections_move_with_keepalived_while_a_task_restarts_on_the_new_holder() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    in_lab_with(Options::swarm(3), &[Fault::MovedFloatingIp], |stage| {
         let [manager, n2, n3] = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let (operator, address) = (&Operator { stage, manager }, &lab::address(50));
         start_keepalived(n2, address, 200)?;

@@ -12,7 +12,8 @@ use orch_lab::story::cluster::Cluster;
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const CREATE: &str = "orchctl service create -q --name db --update-monitor 1ms -p 6379:6379";
@@ -61,7 +62,12 @@ fn connections_survive_a_drain_a_restart_and_the_loss_of_the_leader() -> Result<
         managers: 3,
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[
+        Fault::MovedFloatingIp,
+        Fault::CutLink,
+        Fault::EncryptionChange,
+    ];
+    in_lab_with(options, faults, |stage| {
         let [n1, n2, n3] = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let operator = &Operator { stage, manager: n3 };
         let addresses = [lab::address(50), lab::address6(50)];

@@ -10,8 +10,9 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
 use super::{CREATE, all_survive};
+use crate::faults::Fault;
 use crate::guide::page::Page;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const ADDRESS: &str = "203.0.113.50";
@@ -71,7 +72,8 @@ fn next_hops_are(stage: &Stage, hosts: &[Host]) -> Result<()> {
 
 #[test]
 fn connections_survive_when_a_multipath_router_loses_a_next_hop() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    let faults = &[Fault::MovedFloatingIp, Fault::CutLink];
+    in_lab_with(Options::swarm(3), faults, |stage| {
         let [n1, n2, n3] = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let operator = &Operator { stage, manager: n1 };
         start_routers(stage)?;

@@ -13,7 +13,8 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
 use super::memory::oom_kills;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::usage::entry;
 use crate::waking::{VISIT, shop};
 
@@ -32,7 +33,7 @@ fn thirty_branches_take_turns_without_an_oom_kill_or_a_failed_request() -> Resul
         ..Options::swarm(3)
     };
     let before = oom_kills()?;
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::MissingTasks], |stage| {
         let (project, hosts) = (shop(stage)?, stage.cluster.hosts());
         let branches = Vec::from_iter(0..BRANCHES);
         let mut ports = in_parallel(&branches, 2, |branch| deploy(stage, &project, branch))?;

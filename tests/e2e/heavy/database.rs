@@ -12,7 +12,8 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault::{DisturbedUnderlay, MissingTasks};
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 /// Makes each step last long enough for a fault.
@@ -42,30 +43,29 @@ struct Scene<'a> {
 
 #[test]
 fn database_loses_no_write_whatever_fails_during_its_moves() -> Result<()> {
-    in_lab_with_faults(
-        Options {
-            managers: 3,
-            disk: Some(2048),
-            ..Options::swarm(5)
-        },
-        |stage| {
-            let manager = stage.host(1)?;
-            let scene = Scene {
-                operator: Operator { stage, manager },
-                address: manager.address(),
-            };
-            scene.deploy()?;
-            let is_done = AtomicBool::new(false);
-            let (played, load) = thread::scope(|scope| {
-                let load = scope.spawn(|| scene.load(&is_done));
-                let played = scene.play();
-                is_done.store(true, Ordering::Relaxed);
-                (played, load.join())
-            });
-            played?;
-            scene.check(load.ok().context("pgbench has panicked")??)
-        },
-    )
+    let options = Options {
+        managers: 3,
+        disk: Some(2048),
+        ..Options::swarm(5)
+    };
+    let faults = &[MissingTasks, DisturbedUnderlay];
+    in_lab_with(options, faults, |stage| {
+        let manager = stage.host(1)?;
+        let scene = Scene {
+            operator: Operator { stage, manager },
+            address: manager.address(),
+        };
+        scene.deploy()?;
+        let is_done = AtomicBool::new(false);
+        let (played, load) = thread::scope(|scope| {
+            let load = scope.spawn(|| scene.load(&is_done));
+            let played = scene.play();
+            is_done.store(true, Ordering::Relaxed);
+            (played, load.join())
+        });
+        played?;
+        scene.check(load.ok().context("pgbench has panicked")??)
+    })
 }
 
 impl Scene<'_> {

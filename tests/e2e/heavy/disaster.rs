@@ -9,7 +9,8 @@ use orch_lab::lab::{self, Daemon, Host, Options, host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const PROJECT: &str = "tests/e2e/heavy/notes";
@@ -30,7 +31,8 @@ fn project_answers_again_after_every_node_is_lost() -> Result<()> {
         bystanders: 2,
         ..Options::swarm(5)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[Fault::CutLink, Fault::MembershipChange];
+    in_lab_with(options, faults, |stage| {
         let offsite = stage.host(1)?.state().join("offsite");
         fs::create_dir_all(&offsite)?;
         let disaster = Disaster {

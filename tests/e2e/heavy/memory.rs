@@ -8,7 +8,8 @@ use orch_lab::story::stage::Stage;
 use serde_json::Value;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::{in_lab, in_lab_with};
 use crate::usage::entry;
 
 /// MiB of each host.
@@ -49,7 +50,7 @@ fn fill_lose_and_update(daemon: Daemon) -> Result<u64> {
         ..Options::daemons(4)
     };
     let before = oom_kills()?;
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::CutLink], |stage| {
         let cluster = Cluster::form(stage, daemon)?;
         let report = |step: &str, lost: Option<Host>| {
             let settled = cluster.settle(lost);
@@ -224,7 +225,7 @@ fn task_with_the_label_leaves_a_node_under_lasting_pressure() -> Result<()> {
         memory: Some(NODE),
         ..Options::daemons(2)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab(options, |stage| {
         let cluster = Cluster::form(stage, Daemon::Orchd)?;
         cluster.docker("node update --availability pause n1")?;
         cluster.create("movable", 500, "--label orch.rebalance=true")?;

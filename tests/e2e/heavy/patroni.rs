@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::projects::{PATRONI_BASE, Project};
 use orch_lab::lab::{self, Daemon, Host, Kind, Options, links, power};
 use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::primary::{primary, report};
 
 const DB: &str = "postgres_db";
@@ -107,7 +109,11 @@ fn with_stack(kind: Kind, play: impl FnOnce(&Scene<'_>) -> Result<()>) -> Result
         managers: 3,
         ..Options::swarm(4)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[
+        Fault::LostAddress,
+        Fault::Drops(DropReason::InternalNetwork),
+    ];
+    in_lab_with(options, faults, |stage| {
         let spare = stage.host(1)?;
         PATRONI_BASE.import_into(spare)?;
         Project::copy(spare, "tests/e2e/heavy/replicated")?;

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::projects::PATRONI_BASE;
 use orch_lab::lab::{self, Daemon, Host, Options, host};
 use orch_lab::story::cluster::Task;
@@ -10,10 +11,11 @@ use orch_lab::story::stage::{Stage, contains};
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace;
 
+use crate::faults::Fault;
 use crate::guide::page::Page;
 use crate::guide::reader::Reader;
 use crate::guide::{self, POSTGRES};
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 use crate::primary::primary;
 
 const DB: &str = "postgres_db";
@@ -129,7 +131,12 @@ fn with_stack(empty_hosts: u8, play: impl FnOnce(&Scene<'_>) -> Result<()>) -> R
         bystanders: empty_hosts,
         ..Options::swarm(3 + empty_hosts)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[
+        Fault::CutLink,
+        Fault::MembershipChange,
+        Fault::Drops(DropReason::InternalNetwork),
+    ];
+    in_lab_with(options, faults, |stage| {
         PATRONI_BASE.import_into(stage.host(1)?)?;
         let reader = &Reader::new(stage.cluster.hosts())?;
         reader.write(".env", "COMPOSE_PROJECT_NAME=postgres\n")?;

@@ -5,7 +5,8 @@ use orch_lab::lab::{self, Daemon, Options};
 use orch_lab::story::stage::contains;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const SERVER: &str =
     "redis-server --protected-mode no --port 6380 & exec redis-server --protected-mode no";
@@ -13,7 +14,8 @@ const JOB: &str = "redis-cli -h db -p 6380 incr jobs; redis-cli -h db incr jobs"
 
 #[test]
 fn two_hundred_jobs_are_judged_correctly_while_the_node_of_their_server_lags() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    let faults = &[Fault::MissingTasks, Fault::PolicyDenials];
+    in_lab_with(Options::swarm(3), faults, |stage| {
         let (manager, lagging) = (stage.host(1)?, stage.host(3)?);
         // The node whose daemon is stopped stays ready.
         stage.orchctl(manager, "swarm update --dispatcher-heartbeat 5m")?;

@@ -6,7 +6,7 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use xtask_base::restic;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 use crate::volumes::Operator;
 
 const COUNT: &str = "echo $(orchctl volume snapshots -q db | wc -l) snapshots";
@@ -32,7 +32,7 @@ struct Share<'a> {
 
 fn play(suite: &str) -> Result<()> {
     // orchd is killed, and operations fail on purpose.
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    in_lab(Options::swarm(2), |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);
         for host in [manager, worker] {
             let mount = host.cmd("mount")?.arg("--bind").arg(restic::program(suite));

@@ -6,7 +6,7 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use xtask_base::cmd::Background;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 use crate::volumes::Operator;
 
 const KEYS: &str = "AWS_ACCESS_KEY_ID=orchd\\nAWS_SECRET_ACCESS_KEY=only-for-this-test";
@@ -16,7 +16,7 @@ const CHECKSUM: &str = "find . -type f | sort | xargs cat | md5sum; find . -type
 
 #[test]
 fn backups_to_s3_survive_an_outage_and_never_leave_a_task_frozen() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    in_lab(Options::swarm(2), |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);
         let operator = &Operator { stage, manager };
         let server = start_server(manager)?;

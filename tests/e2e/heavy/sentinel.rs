@@ -8,7 +8,8 @@ use orch_lab::lab::{CLIENT, Options, host, links};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::primary::{primary, report};
 
 const SERVICE: &str = "cache_redis";
@@ -16,7 +17,7 @@ const SENTINEL: &str = "redis-cli -p 26379 sentinel";
 
 #[test]
 fn clients_follow_the_master_that_sentinel_elects() -> Result<()> {
-    in_lab_with_faults(Options::swarm(4), |stage| {
+    in_lab_with(Options::swarm(4), &[Fault::CutLink], |stage| {
         let n1 = stage.host(1)?;
         let project = Project::copy(n1, "tests/e2e/heavy/replicated")?;
         stage.typed(n1, &project, "orchctl compose -f redis.yaml up -d")?;

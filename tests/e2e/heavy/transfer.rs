@@ -7,7 +7,8 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const SIZE: u64 = 2_000_000_000;
 /// Limit of a daemon's peak memory, in kB. A debug build takes about a third of it when idle.
@@ -16,50 +17,48 @@ const SLOW_LINK: &str = "qdisc add dev eth0 root tbf rate 200mbit burst 1mb late
 
 #[test]
 fn large_image_arrives_despite_a_full_disk_slow_links_and_killed_daemons() -> Result<()> {
-    in_lab_with_faults(
-        Options {
-            managers: 3,
-            ..Options::swarm(4)
-        },
-        |stage| {
-            let (managers, worker) = (&stage.cluster.hosts()[..3], stage.host(4)?);
-            let (n1, leader) = (managers[0], leader(stage)?);
-            let checksum = push(n1)?;
-            full_disk(stage, worker)?;
+    let options = Options {
+        managers: 3,
+        ..Options::swarm(4)
+    };
+    in_lab_with(options, &[Fault::DisturbedUnderlay], |stage| {
+        let (managers, worker) = (&stage.cluster.hosts()[..3], stage.host(4)?);
+        let (n1, leader) = (managers[0], leader(stage)?);
+        let checksum = push(n1)?;
+        full_disk(stage, worker)?;
 
-            managers
-                .iter()
-                .try_for_each(|host| host.cmd("tc")?.words(SLOW_LINK).ok().map(drop))?;
-            stage.orchctl(
-                n1,
-                "service create -d --name big --constraint node.hostname==n4 big sleep 1000",
-            )?;
-            let mut offset = progress(worker, 0, 300_000_000)?;
-            let nodes = stage.orchctl(n1, "node ls")?;
-            ensure!(self::leader(stage)? == leader && nodes.matches("Ready").count() == 4);
-            for host in stage.cluster.hosts() {
-                check_memory(*host)?;
-                host.kill(Daemon::Orchd)?;
-                lab::start(*host, Daemon::Orchd)?;
-                offset = progress(worker, offset, 150_000_000)?;
-            }
-            managers.iter().try_for_each(|host| {
-                host.cmd("tc")?
-                    .words("qdisc del dev eth0 root")
-                    .ok()
-                    .map(drop)
-            })?;
+        managers
+            .iter()
+            .try_for_each(|host| host.cmd("tc")?.words(SLOW_LINK).ok().map(drop))?;
+        stage.orchctl(
+            n1,
+            "service create -d --name big --constraint node.hostname==n4 big sleep 1000",
+        )?;
+        let mut offset = progress(worker, 0, 300_000_000)?;
+        let nodes = stage.orchctl(n1, "node ls")?;
+        ensure!(self::leader(stage)? == leader && nodes.matches("Ready").count() == 4);
+        for host in stage.cluster.hosts() {
+            check_memory(*host)?;
+            host.kill(Daemon::Orchd)?;
+            lab::start(*host, Daemon::Orchd)?;
+            offset = progress(worker, offset, 150_000_000)?;
+        }
+        managers.iter().try_for_each(|host| {
+            host.cmd("tc")?
+                .words("qdisc del dev eth0 root")
+                .ok()
+                .map(drop)
+        })?;
 
-            let task = wait::until("the task to run", secs(600), || stage.cluster.only("big"))?;
-            ensure!(stage.cluster.tasks("big")?.len() == 1, "a task has failed");
-            contains(&stage.script(&task, "md5sum /bulk")?.stdout, &[&checksum])?;
-            stage
-                .cluster
-                .hosts()
-                .iter()
-                .try_for_each(|host| check_memory(*host))
-        },
-    )
+        let task = wait::until("the task to run", secs(600), || stage.cluster.only("big"))?;
+        ensure!(stage.cluster.tasks("big")?.len() == 1, "a task has failed");
+        contains(&stage.script(&task, "md5sum /bulk")?.stdout, &[&checksum])?;
+        stage
+            .cluster
+            .hosts()
+            .iter()
+            .try_for_each(|host| check_memory(*host))
+    })
 }
 
 /// Pushes the image `big`, and returns the checksum of its large file.

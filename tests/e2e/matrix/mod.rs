@@ -18,7 +18,7 @@ use scene::Scene;
 
 #[test]
 fn every_cell_of_the_connectivity_matrix_answers() -> Result<()> {
-    in_watched_lab(Options::swarm(2), |stage, mut watch| {
+    in_watched_lab(Options::swarm(2), |stage, watch| {
         let scene = Scene::build(stage)?;
         let cells = cells();
         settle(&scene, &cells)?;
@@ -40,7 +40,7 @@ fn every_cell_of_the_connectivity_matrix_answers() -> Result<()> {
             "cells fail while other connections are open:\n{}",
             lines(&wrong)
         );
-        watch.end()
+        Ok(())
     })
 }
 

@@ -1,12 +1,14 @@
 //! The real fail2ban on a worker bans a client on all nodes, with a token that can do nothing else.
 
 use anyhow::{Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::projects::Project;
 use orch_lab::lab::{self, CLIENT, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::{wait, workspace};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// Starts fail2ban with the packaged action, and with its files in the current directory.
 const FAIL2BAN: &str = r#"
@@ -46,7 +48,8 @@ fail2ban-client -c f2b start </dev/null >f2b/start 2>&1 || { cat f2b/start; exit
 
 #[test]
 fn fail2ban_on_a_worker_bans_a_client_on_all_nodes() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    let faults = &[Fault::MissingTasks, Fault::Drops(DropReason::Banned)];
+    in_lab_with(Options::swarm(2), faults, |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);
         let project = Project::copy(worker, "tests/e2e/compose/projects/site")?;
         let typed = |script: &str| {

@@ -12,7 +12,8 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, probe};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 use crate::names::{OUTSIDE, Resolver};
 
 const PORT: u16 = 7000;
@@ -36,7 +37,8 @@ struct Shop<'a> {
 
 #[test]
 fn suggested_policy_keeps_the_observed_traffic_and_closes_all_other() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    let faults = &[Fault::MissingTasks, Fault::PolicyDenials];
+    in_lab_with(Options::swarm(3), faults, |stage| {
         let manager = stage.host(1)?;
         let project = Project::copy(manager, "tests/e2e/compose/projects/site")?;
         let shop = Shop {

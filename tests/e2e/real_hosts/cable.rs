@@ -5,7 +5,8 @@ use orch_lab::lab::host::set_link;
 use orch_lab::lab::{Kind, Options};
 use orch_lab::story::stage::contains;
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// The lab fails if orchd logs an error.
 #[test]
@@ -14,7 +15,7 @@ fn pulled_cable_is_reported_as_such_and_logs_no_error() -> Result<()> {
         kind: Kind::Full,
         ..Options::swarm(2)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::LostAddress], |stage| {
         let worker = stage.host(2)?;
         // The address goes while orchd reacts to the carrier, at a different step each time.
         for _ in 0..5 {

@@ -25,9 +25,10 @@ use orch_lab::story::names;
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
+use crate::faults::Fault;
 use crate::guide;
 use crate::guide::reader::Reader;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 
 const FIRST_PAGE: &str = "first-cluster.md";
 /// The port of the test's server in the lab's simulated Internet. No program on the hosts uses this
@@ -53,7 +54,14 @@ fn first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot() -
         },
         ..Options::daemons(3)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[
+        Fault::DisturbedUnderlay,
+        Fault::LostAddress,
+        Fault::MembershipChange,
+        Fault::EncryptionChange,
+        Fault::PolicyDenials,
+    ];
+    in_lab_with(options, faults, |stage| {
         let reader = Reader::new(stage.cluster.hosts())?;
         guide::play(stage, &reader, FIRST_PAGE)?;
         let internet = Place::Namespace(INTERNET.to_owned());

@@ -5,7 +5,8 @@ use orch_lab::lab::{Daemon, Kind, Options, host, servers};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::package::{self, Programs, VERSION};
 
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const ADD: &str = "orchctl node add root@n1 root@n2 root@n3";
 
@@ -16,7 +17,12 @@ fn empty_servers_become_a_cluster_whose_contexts_survive_a_manager() -> Result<(
         engines_only: true,
         ..Options::daemons(3)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[
+        Fault::DisturbedUnderlay,
+        Fault::LostAddress,
+        Fault::MembershipChange,
+    ];
+    in_lab_with(options, faults, |stage| {
         servers::set_up_laptop(stage.cluster.hosts())?;
         servers::empty(stage.host(2)?)?;
         package::client_archive(
@@ -37,7 +43,7 @@ fn two_servers_become_a_cluster_that_the_laptop_deploys_to() -> Result<()> {
         engines_only: true,
         ..Options::daemons(2)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::MembershipChange], |stage| {
         servers::set_up_laptop(stage.cluster.hosts())?;
         stage.on_laptop("orchctl node add root@n1 root@n2", &["Nodes: 2"])?;
         let deploy = format!(

@@ -11,7 +11,8 @@ use xtask_base::package::{self, Programs, Size, VERSION};
 use xtask_base::workspace;
 
 use super::OPTIONS;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// The service's port in its container. [`PUBLISHED`] is the published port.
 const PORT: u16 = 7007;
@@ -39,7 +40,8 @@ fn package_upgrade_keeps_connections_and_a_purge_removes_orchds_devices_and_file
         kind: Kind::Full,
         ..Options::swarm(1)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[Fault::LostAddress, Fault::EncryptionChange];
+    in_lab_with(options, faults, |stage| {
         let host = stage.host(1)?;
         stage.orchctl(host, "network create --driver overlay --opt encrypted net")?;
         stage.orchctl(

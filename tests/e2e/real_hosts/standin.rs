@@ -12,7 +12,8 @@ use xtask_base::cmd::Output;
 use xtask_base::wait::{self, secs};
 
 use super::USAGE_ERROR;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// The exit status that systemd reports for a missing program.
 const CANNOT_EXECUTE: u8 = 203;
@@ -142,7 +143,8 @@ fn docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start() -> Resu
         kind: Kind::Full,
         ..Options::swarm(4)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[Fault::LostAddress, Fault::MembershipChange];
+    in_lab_with(options, faults, |stage| {
         lab::expect_error("No space left on device")?;
         lab::expect_error("membership.json is damaged")?;
         lab::expect_error("invalid value '10s' for '--tick")?;

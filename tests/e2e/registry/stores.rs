@@ -9,7 +9,7 @@ use orch_lab::story::stage::{Stage, contains};
 use xtask_base::engines::Engine;
 
 use super::{ADDRESS, log_in, start};
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 /// `build NAME TEXT` makes an image with that text in `/www/build`. `layer NAME` makes one of a
 /// single layer that no other image has.
@@ -57,7 +57,7 @@ fn containerd_store_keeps_built_pulled_and_pushed_images_apart() -> Result<()> {
         engines: &Engine::all()[..1],
         ..Options::swarm(2)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab(options, |stage| {
         let n1 = stage.host(1)?;
         let project = Project::copy(n1, "tests/e2e/compose/projects/site")?;
         fs::write(

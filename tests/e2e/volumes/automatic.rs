@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::isolation::REPORT;
 use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Daemon, Host, links};
@@ -11,8 +12,9 @@ use xtask_base::cmd::Cmd;
 use xtask_base::wait;
 
 use super::Operator;
+use crate::faults::Fault;
 use crate::group;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 
 const LEASE: Duration = Duration::from_secs(20);
 /// Appends the query of each request to a file, and then acknowledges it.
@@ -50,7 +52,8 @@ impl Client {
 
 #[test]
 fn cut_off_owner_acknowledges_nothing_after_an_automatic_recovery() -> Result<()> {
-    in_lab_with_faults(group::three_managers(), |stage| {
+    let faults = &[Fault::CutLink, Fault::Drops(DropReason::LeaseExpired)];
+    in_lab_with(group::three_managers(), faults, |stage| {
         let manager = stage.host(1)?;
         let (operator, client) = (&Operator { stage, manager }, &mut Client::default());
         group::await_managers(stage, manager, stage.cluster.hosts())?;

@@ -6,7 +6,8 @@ use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Host, Options, host};
 
 use super::{LISTING, ODD_FILES, Operator};
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const SERVICE: &str = "orchctl service create -q --name db --init --mount src=db,dst=/data";
 const LABEL: &str = "orchctl service update -q db --label-add orch.volumes";
@@ -17,7 +18,8 @@ fn backups_bring_a_service_back_on_another_node_and_in_a_new_cluster() -> Result
         bystanders: 1,
         ..Options::swarm(4)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[Fault::CutLink, Fault::MembershipChange];
+    in_lab_with(options, faults, |stage| {
         let operator = &Operator {
             stage,
             manager: stage.host(1)?,

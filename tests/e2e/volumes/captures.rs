@@ -7,7 +7,8 @@ use orch_lab::story::stage::SOON;
 use xtask_base::wait;
 
 use super::{LISTING, ODD_FILES, Operator};
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const KEPT: &str = "../orchd-copies/*.trash/_data";
 const FILES: &str = "for name in resting rewritten mapped; do head -c 2M /dev/urandom >$name; done
@@ -57,7 +58,7 @@ struct Scene<'a>(Operator<'a>);
 
 /// Gives the volume `db` a file system of its own, whose loop device ends with the host.
 fn on_disk(file_system: &str, play: impl FnOnce(&Scene<'_>) -> Result<()>) -> Result<()> {
-    in_lab_with_faults(Options::swarm(1), |stage| {
+    in_lab_with(Options::swarm(1), &[Fault::MembershipChange], |stage| {
         let manager = stage.host(1)?;
         let scene = Scene(Operator { stage, manager });
         let state = manager.state().display().to_string();

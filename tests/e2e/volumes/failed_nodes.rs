@@ -1,21 +1,24 @@
 //! The volumes of a node whose orchd answers, but whose engine or disk has failed.
 
 use anyhow::{Result, ensure};
+use orch_ebpf_common::DropReason;
 use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::contains;
 use xtask_base::wait::{self, secs};
 
 use super::Operator;
+use crate::faults::Fault;
 use crate::group;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 
 const AUTOMATIC: &str = "--label orch.volumes.backup=@yearly \
     --label orch.volumes.recover.max-loss=1h --label orch.volumes.recover.after=10s";
 
 #[test]
 fn volumes_of_a_dead_engine_and_of_a_read_only_disk_are_recovered() -> Result<()> {
-    in_lab_with_faults(group::three_managers(), |stage| {
+    let faults = &[Fault::Drops(DropReason::LeaseExpired)];
+    in_lab_with(group::three_managers(), faults, |stage| {
         let (manager, broken) = (stage.host(1)?, stage.host(3)?);
         let operator = &Operator { stage, manager };
         group::await_managers(stage, manager, stage.cluster.hosts())?;

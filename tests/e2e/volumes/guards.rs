@@ -7,7 +7,8 @@ use orch_lab::sleep;
 use xtask_base::engines::Engine;
 
 use super::Operator;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::{in_lab, in_lab_with};
 
 const CREATE: &str = "orchctl service create -q --update-monitor 1ms -l orch.volumes=move";
 const SLEEPER: &str = "--name br_db -l com.docker.stack.namespace=br -l orch.sleep.after=1h";
@@ -35,7 +36,7 @@ fn import_images(host: Host) -> Result<()> {
 
 #[test]
 fn sleeping_volumes_and_their_old_copies_survive_a_prune_at_the_engine() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    in_lab_with(Options::swarm(2), &[Fault::MembershipChange], |stage| {
         let hosts @ [manager, worker] = [stage.host(1)?, stage.host(2)?];
         let operator = &Operator { stage, manager };
         operator.run(&format!(
@@ -78,7 +79,7 @@ fn sleeping_volumes_and_their_old_copies_survive_a_prune_at_the_engine() -> Resu
 
 #[test]
 fn removal_that_one_node_would_refuse_changes_nothing() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    in_lab(Options::swarm(2), |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);
         let operator = Operator { stage, manager };
         let (n1, n2) = (engine(manager), engine(worker));
@@ -134,7 +135,7 @@ fn task_that_the_engine_forgets_ends_before_its_successor_starts() -> Result<()>
         engines: &Engine::all()[..1],
         ..Options::swarm(1)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab(options, |stage| {
         let manager = stage.host(1)?;
         let operator = &Operator { stage, manager };
         operator.run(&format!(

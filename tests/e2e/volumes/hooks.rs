@@ -4,7 +4,7 @@ use anyhow::Result;
 use orch_lab::lab::{self, Daemon, Options};
 
 use super::Operator;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 /// Notes how many processes of an earlier run it meets. Of its own three, one is an orphan without
 /// an environment that ignores SIGTERM, and one is an orphan in another session.
@@ -17,7 +17,7 @@ const STATE: &str = "orchctl exec db.1 sh -c \
 #[test]
 fn hook_ends_with_its_backup_and_fails_with_its_pipeline() -> Result<()> {
     // orchd is killed, and backups fail on purpose.
-    in_lab_with_faults(Options::swarm(1), |stage| {
+    in_lab(Options::swarm(1), |stage| {
         let manager = stage.host(1)?;
         let operator = Operator { stage, manager };
         let repository = manager.state().join("repository");

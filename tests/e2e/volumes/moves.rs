@@ -5,7 +5,7 @@ use orch_lab::lab::volumes::{MMAP_WRITER, inside, use_old_rsync};
 use orch_lab::lab::{self, Host, Options};
 
 use super::{LISTING, ODD_FILES, Operator, verification};
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab;
 
 const CREATE: &str = "orchctl service create -q --stop-grace-period 5s --restart-delay 100ms";
 
@@ -21,7 +21,7 @@ pub fn play(with_old_rsync: &[usize]) -> Result<()> {
         disk: Some(2048),
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab(options, |stage| {
         let operator = &Operator {
             stage,
             manager: stage.host(1)?,

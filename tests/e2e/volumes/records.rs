@@ -8,7 +8,8 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use xtask_base::wait::{self, secs};
 
 use super::Operator;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 /// Acknowledges each write in a ledger outside of the volume. While `hold` exists, it does not
 /// stop.
@@ -24,7 +25,7 @@ struct Scene<'a> {
 
 #[test]
 fn disks_correct_an_outdated_record_and_no_write_is_lost() -> Result<()> {
-    in_lab_with_faults(Options::swarm(3), |stage| {
+    in_lab_with(Options::swarm(3), &[Fault::MembershipChange], |stage| {
         let manager = stage.host(1)?;
         let scene = Scene {
             operator: Operator { stage, manager },

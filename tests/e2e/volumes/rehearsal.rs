@@ -5,7 +5,8 @@ use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Daemon, Options};
 
 use super::Operator;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const SCHEDULE: &str = "orchctl swarm backup-schedule";
 
@@ -15,7 +16,7 @@ fn rehearsal_brings_data_back_and_leaves_its_original_alone() -> Result<()> {
         bystanders: 1,
         ..Options::swarm(2)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::MembershipChange], |stage| {
         let [original, copy] =
             [stage.host(1)?, stage.host(2)?].map(|manager| Operator { stage, manager });
         let offsite = original.manager.state().display().to_string();

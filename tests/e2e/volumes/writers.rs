@@ -6,7 +6,8 @@ use orch_lab::lab::projects::Project;
 use orch_lab::lab::{self, Daemon, Options, host};
 
 use super::Operator;
-use crate::harness::in_lab_with_faults;
+use crate::faults::Fault;
+use crate::harness::in_lab_with;
 
 const PROJECT: &str = "tests/e2e/volumes/shop";
 const CONTENTS: &str =
@@ -31,7 +32,8 @@ fn restored_copy_gets_everything_back_and_leaves_production_its_backups() -> Res
         bystanders: 1,
         ..Options::swarm(2)
     };
-    in_lab_with_faults(options, |stage| {
+    let faults = &[Fault::CutLink, Fault::MembershipChange];
+    in_lab_with(options, faults, |stage| {
         let on = |number| {
             stage
                 .host(number)

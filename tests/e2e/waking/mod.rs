@@ -6,8 +6,9 @@ use orch_lab::lab::{self, Daemon, Options};
 use orch_lab::sleep::{self, await_stopped, connect, get};
 use orch_lab::story::stage::Stage;
 
+use crate::faults::Fault;
 use crate::group::leader;
-use crate::harness::in_lab_with_faults;
+use crate::harness::in_lab_with;
 use crate::volumes::Operator;
 
 /// Responds with the number of its requests, which PostgreSQL counts.
@@ -26,7 +27,7 @@ fn project_sleeps_without_outside_clients_and_wakes_for_each_kind() -> Result<()
         managers: 3,
         ..Options::swarm(3)
     };
-    in_lab_with_faults(options, |stage| {
+    in_lab_with(options, &[Fault::MissingTasks], |stage| {
         let (manager, hosts, project) = (stage.host(1)?, stage.cluster.hosts(), shop(stage)?);
         let operator = Operator { stage, manager };
         operator.run(&format!("orchctl address create {FLOATING}"))?;
@@ -89,7 +90,7 @@ fn project_sleeps_without_outside_clients_and_wakes_for_each_kind() -> Result<()
 
 #[test]
 fn no_connection_fails_around_the_moment_of_falling_asleep() -> Result<()> {
-    in_lab_with_faults(Options::swarm(2), |stage| {
+    in_lab_with(Options::swarm(2), &[Fault::MissingTasks], |stage| {
         let hosts = stage.cluster.hosts();
         sleep::create(hosts[0], "nap", 8080)?;
         stage.orchctl(hosts[0], "stack sleep nap")?;
