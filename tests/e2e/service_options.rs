@@ -112,9 +112,7 @@ fn endpoint_options_set_affinity_and_allowed_clients_of_a_published_port() -> Re
     })
 }
 
-pub fn hostname_has_a_plain_ipv4_address_in_each_network_when_the_process_starts(
-    stage: &Stage,
-) -> Result<()> {
+pub fn hostname_has_an_ipv4_address_in_each_network_from_the_start(stage: &Stage) -> Result<()> {
     let manager = stage.host(1)?;
     let operator = crate::volumes::Operator { stage, manager };
     operator.run(

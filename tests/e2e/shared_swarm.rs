@@ -4,17 +4,19 @@
 use anyhow::Result;
 
 use crate::harness::in_shared_swarm;
-use crate::{files, insight, modes, observability, remote, sdk, service_options, stacks};
+use crate::{files, insight, modes, observability, remote, sdk, service_options};
 
 #[test]
-fn one_node_serves_remote_clients_the_sdk_stacks_and_hostnames() -> Result<()> {
-    in_shared_swarm(1, &[
-// First, because it expects to prune only its own network.
-remote::docker_cli_needs_a_trusted_client_certificate_to_use_the_api_over_tcp,
-sdk::dockers_python_sdk_manages_the_cluster,
-stacks::a_stack_is_deployed_changed_and_removed,
-service_options::hostname_has_a_plain_ipv4_address_in_each_network_when_the_process_starts,
-])
+fn one_node_serves_remote_clients_the_sdk_and_hostnames() -> Result<()> {
+    in_shared_swarm(
+        1,
+        &[
+            // First, because it expects to prune only its own network.
+            remote::docker_cli_needs_a_trusted_client_certificate_to_use_the_api_over_tcp,
+            sdk::dockers_python_sdk_manages_the_cluster,
+            service_options::hostname_has_an_ipv4_address_in_each_network_from_the_start,
+        ],
+    )
 }
 
 #[test]

@@ -42,72 +42,75 @@ secrets:
   key: {file: key}
 ";
 
-pub fn a_stack_is_deployed_changed_and_removed(stage: &Stage) -> Result<()> {
-    let n1 = stage.host(1)?;
-    let folder = n1.state().join("shop");
-    fs::create_dir_all(&folder)?;
-    fs::write(folder.join("compose.yml"), SHOP)?;
-    fs::write(folder.join("key"), "first")?;
-    fs::write(folder.join(".env"), "TAG=7\nWHO=me\n")?;
-    let file = folder.join("compose.yml");
-    let deploy = || {
-        lab::orchctl(n1)
-            .words("stack deploy --detach=false -c")
-            .arg(&file)
-    };
-    let output = deploy().arg("shop").ok()?;
-    let created = ["Creating network shop_front", "Creating secret shop_key"];
-    contains(&output, &created)?;
-    let place = |name: &str| output.find(&format!("Creating service {name}"));
-    let places = place("shop_db").zip(place("shop_web"));
-    ensure!(places.is_some_and(|(db, web)| db < web), "{output}");
-    let web = stage.running("shop_web", 1)?.remove(0);
-    stage.running("shop_db", 1)?;
-    let inside = |words: &str| stage.inside(&web, words);
-    ensure!(
-        stage.script(&web, "echo $WHO")?.stdout.trim() == "me",
-        "the file .env is not read"
-    );
-    ensure!(
-        inside("cat /run/secrets/key")?.stdout == "first",
-        "the service lacks its secret"
-    );
-    ensure!(
-        inside("redis-cli -h db ping")?.stdout.trim() == "PONG",
-        "the service does not find db"
-    );
+#[test]
+fn a_stack_is_deployed_changed_and_removed() -> Result<()> {
+    in_swarm(1, |stage: &Stage| {
+        let n1 = stage.host(1)?;
+        let folder = n1.state().join("shop");
+        fs::create_dir_all(&folder)?;
+        fs::write(folder.join("compose.yml"), SHOP)?;
+        fs::write(folder.join("key"), "first")?;
+        fs::write(folder.join(".env"), "TAG=7\nWHO=me\n")?;
+        let file = folder.join("compose.yml");
+        let deploy = || {
+            lab::orchctl(n1)
+                .words("stack deploy --detach=false -c")
+                .arg(&file)
+        };
+        let output = deploy().arg("shop").ok()?;
+        let created = ["Creating network shop_front", "Creating secret shop_key"];
+        contains(&output, &created)?;
+        let place = |name: &str| output.find(&format!("Creating service {name}"));
+        let places = place("shop_db").zip(place("shop_web"));
+        ensure!(places.is_some_and(|(db, web)| db < web), "{output}");
+        let web = stage.running("shop_web", 1)?.remove(0);
+        stage.running("shop_db", 1)?;
+        let inside = |words: &str| stage.inside(&web, words);
+        ensure!(
+            stage.script(&web, "echo $WHO")?.stdout.trim() == "me",
+            "the file .env is not read"
+        );
+        ensure!(
+            inside("cat /run/secrets/key")?.stdout == "first",
+            "the service lacks its secret"
+        );
+        ensure!(
+            inside("redis-cli -h db ping")?.stdout.trim() == "PONG",
+            "the service does not find db"
+        );
 
-    // Deploys the same file again. No task may be replaced, because nothing has changed.
-    deploy().arg("shop").ok()?;
-    let same = stage.running("shop_web", 1)?.remove(0);
-    ensure!(
-        same.id == web.id,
-        "a task was replaced although nothing has changed"
-    );
-    let listed = lab::docker(n1, Daemon::Orchd).words("stack ls").ok()?;
-    contains(&listed, &["shop", "3"])?;
-    contains(
-        &stage.orchctl(n1, "stack services shop")?,
-        &["shop_web", "shop_db"],
-    )?;
-    contains(
-        &stage.orchctl(n1, "stack ps shop")?,
-        &["shop_web.1", "Running"],
-    )?;
+        // Deploys the same file again. No task may be replaced, because nothing has changed.
+        deploy().arg("shop").ok()?;
+        let same = stage.running("shop_web", 1)?.remove(0);
+        ensure!(
+            same.id == web.id,
+            "a task was replaced although nothing has changed"
+        );
+        let listed = lab::docker(n1, Daemon::Orchd).words("stack ls").ok()?;
+        contains(&listed, &["shop", "3"])?;
+        contains(
+            &stage.orchctl(n1, "stack services shop")?,
+            &["shop_web", "shop_db"],
+        )?;
+        contains(
+            &stage.orchctl(n1, "stack ps shop")?,
+            &["shop_web.1", "Running"],
+        )?;
 
-    // Changes the content of a secret, and removes a service.
-    fs::write(folder.join("key"), "second")?;
-    fs::write(&file, SHOP.replace(PREPARE, "").replace(WAITS, ""))?;
-    let output = deploy().args(["--prune", "shop"]).ok()?;
-    contains(&output, &["Removing service shop_prepare"])?;
-    let web = stage.running("shop_web", 1)?.remove(0);
-    let key = stage.inside(&web, "cat /run/secrets/key")?.stdout;
-    ensure!(key == "second", "{key}");
+        // Changes the content of a secret, and removes a service.
+        fs::write(folder.join("key"), "second")?;
+        fs::write(&file, SHOP.replace(PREPARE, "").replace(WAITS, ""))?;
+        let output = deploy().args(["--prune", "shop"]).ok()?;
+        contains(&output, &["Removing service shop_prepare"])?;
+        let web = stage.running("shop_web", 1)?.remove(0);
+        let key = stage.inside(&web, "cat /run/secrets/key")?.stdout;
+        ensure!(key == "second", "{key}");
 
-    stage.orchctl(n1, "stack rm shop")?;
-    let left = stage.orchctl(n1, "stack ls --format {{.Name}}")?;
-    ensure!(left.is_empty(), "{left}");
-    Ok(())
+        stage.orchctl(n1, "stack rm shop")?;
+        let left = stage.orchctl(n1, "stack ls --format {{.Name}}")?;
+        ensure!(left.is_empty(), "{left}");
+        Ok(())
+    })
 }
 
 /// A compose file that uses most of the service keys which both `docker` and `orchctl` support.
