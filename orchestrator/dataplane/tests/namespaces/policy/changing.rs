@@ -3,7 +3,9 @@
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd as _;
 
+use nix::sys::socket::{Shutdown, shutdown};
 use orch_core::network::policy::{Owner, Policy};
 use orch_core::network::{Backend, Frontend, Pool, Vni};
 use orch_dataplane::DnsAnswer;
@@ -188,11 +190,13 @@ impl<'a> World<'a> {
             (!is_allowed).then_some(ErrorKind::ConnectionRefused),
             "{connection:?}"
         );
-        let ends = [opened.ok()?, listener.accept().unwrap().0];
+        let ends = opened.map(|client| [client, listener.accept().unwrap().0]);
+        // Closing might not free the port: another test's child has the socket until its exec.
+        shutdown(listener.as_raw_fd(), Shutdown::Both).unwrap();
         Some(Held {
             connection,
             network,
-            ends,
+            ends: ends.ok()?,
         })
     }
 }
