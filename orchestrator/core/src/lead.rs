@@ -130,6 +130,14 @@ impl Lead {
         }
     }
 
+    /// Sets how long a node must be under memory pressure before a task leaves it. Few simulated
+    /// leaders last for the usual time.
+    #[must_use]
+    pub fn with_relief_delay(mut self, delay: Duration) -> Self {
+        self.monitor.relief_delay = Some(delay);
+        self
+    }
+
     /// The latest committed state.
     pub fn state(&self) -> &State {
         &self.state

@@ -86,11 +86,19 @@ pub enum Fault {
     TrustPartialListing,
     /// The nodes' clocks decide which snapshot is the newest.
     OrderSnapshotsByClock,
+    /// Tasks leave a node under memory pressure although their service does not allow that.
+    RelieveWithoutLabel,
+    /// A leader that removes a voter relies on every manager from which it has just had a message.
+    TrustCrashLoop,
+    /// A manager renews leases without checking that its state is current.
+    RenewUnconfirmed,
+    /// A task's new claim to be the primary does not outrank earlier ones.
+    KeepEarlierPrimary,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 44] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -131,6 +139,10 @@ impl Fault {
         Self::RecoverOnlyRecords,
         Self::TrustPartialListing,
         Self::OrderSnapshotsByClock,
+        Self::RelieveWithoutLabel,
+        Self::TrustCrashLoop,
+        Self::RenewUnconfirmed,
+        Self::KeepEarlierPrimary,
     ];
 }
 

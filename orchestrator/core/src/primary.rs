@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::ids::ServiceId;
 use crate::objects::{Service, Task};
+use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 
 /// The task that gets the service's clients; `None` if no task claims them, or if all share them.
@@ -47,6 +48,9 @@ pub(crate) fn is_confirmed(state: &State, task: &Task) -> bool {
 /// Ranks the new claim of `task` before all others of its service.
 pub(crate) fn promote(tx: &mut Tx<'_>, task: &mut Task) {
     task.later_primaries = 0;
+    if planted::is(Fault::KeepEarlierPrimary) {
+        return;
+    }
     let earlier = tx
         .tasks_of(task.service())
         .filter(|other| other.status.claims_primary() && !other.status.state.is_terminal());

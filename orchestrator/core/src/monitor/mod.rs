@@ -23,6 +23,8 @@ const LASTING: Duration = Duration::from_secs(120);
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
     peaks: Peaks,
+    /// Replaces [`LASTING`].
+    pub relief_delay: Option<Duration>,
     /// Since when each node has been under pressure.
     pressed: BTreeMap<NodeId, Timestamp>,
     next_review: Timestamp,
@@ -58,8 +60,9 @@ impl Monitor {
         let usage = tx.usage();
         self.pressed
             .retain(|id, _| usage.reports().contains_key(id));
+        let delay = self.relief_delay.unwrap_or(LASTING);
         for (node, since) in &mut self.pressed {
-            if now.since(*since) >= LASTING && rebalance::relieve(tx, node) {
+            if now.since(*since) >= delay && rebalance::relieve(tx, node) {
                 // The next task leaves only if the pressure lasts without this one.
                 *since = now;
                 return;

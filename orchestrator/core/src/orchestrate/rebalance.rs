@@ -21,6 +21,7 @@ use crate::objects::schedule::asks_for_runs;
 use crate::objects::service::PublishMode;
 use crate::objects::task::RestartCondition;
 use crate::objects::{Balance, Move, Reason, Service, ServiceSpec, Task};
+use crate::planted::{self, Fault};
 use crate::schedule::{self, Gain};
 use crate::scope::{Scope, Unit};
 use crate::store::{Object, State, Tx};
@@ -201,7 +202,9 @@ pub(crate) fn relieve(tx: &mut Tx<'_>, node: &NodeId) -> bool {
     let services = BTreeSet::from_iter(services).into_iter();
     let next = services
         .filter_map(|id| tx.service(id))
-        .filter(|service| service.spec.options().rebalances)
+        .filter(|service| {
+            service.spec.options().rebalances || planted::is(Fault::RelieveWithoutLabel)
+        })
         .filter_map(|service| candidate(tx, service, Some(node)))
         .filter(|found| found.gain == Gain::Relief)
         .max_by_key(|found| usage.demand(&found.old).used);
