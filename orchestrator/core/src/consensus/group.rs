@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::eraftpb::{ConfChange, ConfChangeType};
 
-use super::ELECTION_TICK;
+use super::{ELECTION_TICK, HEARTBEAT_TICK};
 use crate::planted::{self, Fault};
 
 /// Election time-outs without a message after which a member counts as inactive.
 const SILENT_ELECTIONS: u64 = 3;
+/// A member is flapping if it has returned from this many outages within [`FLAP_TICKS`].
+const FLAPS: usize = 3;
+/// A minute, with the default tick.
+const FLAP_TICKS: u64 = 1200;
 
 /// A change of the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +53,11 @@ pub struct Group {
     /// Members that sent a message recently, and the reporting member itself. Followers get
     /// messages only from the leader.
     pub active: BTreeSet<u64>,
+    /// Members that have not yet sent messages for a whole election timeout without a break. A new
+    /// leader cannot tell them from members in a crash loop.
+    pub unproven: BTreeSet<u64>,
+    /// Members that keep failing and returning, as in a crash loop.
+    pub flapping: BTreeSet<u64>,
     /// Whether a change is proposed and not yet applied.
     pub changing: bool,
 }
@@ -78,43 +87,54 @@ impl Group {
         if let Some(id) = wanted.iter().find(|id| !known(id)) {
             return change(MembershipChange::AddLearner(*id));
         }
-        let ready = self.caught_up.intersection(&self.active);
-        if let Some(id) = ready.into_iter().next()
-            && self.commits_with(&self.voters.iter().chain([id]).copied().collect())
+        let mut ready = self.caught_up.intersection(&self.active);
+        if let Some(id) = ready.find(|id| !self.flapping.contains(id))
+            && has_quorum(
+                &self.voters.iter().chain([id]).copied().collect(),
+                &self.active,
+            )
         {
             return change(MembershipChange::Promote(*id));
         }
-        let leaving: Vec<u64> = self.voters.difference(wanted).copied().collect();
-        let others = leaving.iter().find(|id| **id != me);
-        if let Some(id) = others {
-            return self
-                .can_spare(*id)
-                .then_some(Step::Change(MembershipChange::Remove(*id)));
+        let proven = &self.active - &self.unproven;
+        let leaving = &self.voters - wanted;
+        if leaving.iter().any(|id| *id != me) {
+            let mut others = leaving.into_iter().filter(|id| *id != me);
+            let spare = others.find(|id| self.commits_without(*id, &proven))?;
+            return change(MembershipChange::Remove(spare));
         }
-        if leaving.is_empty() || !self.can_spare(me) {
+        if leaving.is_empty() || !self.commits_without(me, &proven) {
             return None;
         }
         let successor = self
             .voters
             .intersection(wanted)
-            .find(|id| self.active.contains(id));
+            .find(|id| proven.contains(id) && !self.flapping.contains(id));
         successor.copied().map(Step::TransferTo)
     }
 
     /// Whether the others can commit without this member.
     pub fn can_spare(&self, id: u64) -> bool {
-        if !self.voters.contains(&id) {
-            return true;
-        }
-        let left: BTreeSet<u64> = self.voters.iter().copied().filter(|v| *v != id).collect();
-        !left.is_empty() && self.commits_with(&left)
+        !self.voters.contains(&id) || self.commits_without(id, &self.active)
     }
 
-    /// Whether enough of these voters are active to commit anything.
-    fn commits_with(&self, voters: &BTreeSet<u64>) -> bool {
-        let active = voters.intersection(&self.active).count();
-        active > voters.len() / 2 || planted::is(Fault::SkipQuorum)
+    /// Whether enough of the other voters are `available`. Flapping ones count only if `id` is
+    /// inactive, because its removal then costs no vote.
+    fn commits_without(&self, id: u64, available: &BTreeSet<u64>) -> bool {
+        let left: BTreeSet<u64> = self.voters.iter().copied().filter(|v| *v != id).collect();
+        let reliable = if planted::is(Fault::TrustCrashLoop) {
+            &self.active
+        } else if self.active.contains(&id) {
+            &(available - &self.flapping)
+        } else {
+            available
+        };
+        !left.is_empty() && has_quorum(&left, reliable)
     }
+}
+
+fn has_quorum(voters: &BTreeSet<u64>, available: &BTreeSet<u64>) -> bool {
+    voters.intersection(available).count() > voters.len() / 2 || planted::is(Fault::SkipQuorum)
 }
 
 /// When each member last sent a message, in ticks.
@@ -124,6 +144,10 @@ pub(super) struct LastContact {
     last: BTreeMap<u64, u64>,
     /// Members to which a message could not be sent since they last sent one.
     unreachable: BTreeSet<u64>,
+    /// Since when each member of `last` has sent messages without a break.
+    since: BTreeMap<u64, u64>,
+    /// When members have returned from outages, within [`FLAP_TICKS`].
+    returns: BTreeMap<u64, Vec<u64>>,
 }
 
 impl LastContact {
@@ -131,11 +155,47 @@ impl LastContact {
         self.now += 1;
         let (now, patience) = (self.now, u64::from(ELECTION_TICK) * SILENT_ELECTIONS);
         self.last.retain(|_, at| now - *at <= patience);
+        self.since.retain(|id, _| self.last.contains_key(id));
+        self.returns.retain(|_, times| {
+            times.retain(|at| now - at <= FLAP_TICKS);
+            !times.is_empty()
+        });
     }
 
     pub(super) fn from(&mut self, id: u64) {
-        self.last.insert(id, self.now);
-        self.unreachable.remove(&id);
+        let previous = self.last.insert(id, self.now);
+        let silence = previous.map_or(u64::MAX, |at| self.now - at);
+        let was_unreachable = self.unreachable.remove(&id);
+        if was_unreachable || silence > u64::from(ELECTION_TICK) {
+            self.since.insert(id, self.now);
+        }
+        // Each connection to a member reports the same outage, some only after the member is back.
+        if was_unreachable && silence >= 2 * u64::from(HEARTBEAT_TICK) {
+            self.returns.entry(id).or_default().push(self.now);
+        }
+    }
+
+    /// See [`Group::unproven`].
+    pub(super) fn unproven(&self) -> BTreeSet<u64> {
+        let is_proven = |id: &u64| {
+            let contact = self.since.get(id).zip(self.last.get(id));
+            self.answers(*id)
+                && contact.is_some_and(|(since, last)| last - since >= u64::from(ELECTION_TICK))
+        };
+        self.last
+            .keys()
+            .copied()
+            .filter(|id| !is_proven(id))
+            .collect()
+    }
+
+    /// See [`Group::flapping`].
+    pub(super) fn flapping(&self) -> BTreeSet<u64> {
+        let frequent = self
+            .returns
+            .iter()
+            .filter(|(_, times)| times.len() >= FLAPS);
+        frequent.map(|(id, _)| *id).collect()
     }
 
     pub(super) fn unreachable(&mut self, id: u64) {
@@ -173,7 +233,7 @@ mod tests {
             learners: set(learners),
             caught_up: set(learners),
             active: set(&[voters, learners].concat()),
-            changing: false,
+            ..Group::default()
         }
     }
 
@@ -221,6 +281,26 @@ mod tests {
         assert_eq!(group.next(&set(&[2, 3]), 1), Some(Step::TransferTo(2)));
         let remove = change(MembershipChange::Remove(1));
         assert_eq!(group.next(&set(&[2, 3]), 2), remove);
+    }
+
+    #[test]
+    fn flapping_member_gets_neither_a_vote_nor_the_leadership() {
+        let mut group = group(&[1, 2, 3, 4], &[5]);
+        group.flapping = set(&[2, 5]);
+        assert_eq!(
+            group.next(&set(&[2, 3, 4, 5]), 1),
+            Some(Step::TransferTo(3))
+        );
+    }
+
+    #[test]
+    fn lost_member_is_removed_first_even_with_the_vote_of_a_flapping_one() {
+        let mut group = group(&[1, 2, 3], &[]);
+        (group.active, group.flapping) = (set(&[1, 2]), set(&[2]));
+        assert_eq!(
+            group.next(&set(&[1]), 1),
+            change(MembershipChange::Remove(3))
+        );
     }
 
     #[test]

@@ -261,6 +261,8 @@ impl<L: LogStore> Member<L> {
                 .filter(nearly)
                 .collect(),
             active: self.contact.lately(raft.id),
+            unproven: self.contact.unproven(),
+            flapping: self.contact.flapping(),
             changing: raft.has_pending_conf(),
         }
     }

@@ -152,3 +152,38 @@ fn removed_leader_stops_leading_and_another_member_takes_over() {
     world.ticks(60);
     assert_eq!(world.leader(), leader);
 }
+
+#[test]
+fn healthy_member_stays_while_another_one_is_in_a_crash_loop() {
+    let mut world = grown();
+    let step = |world: &World| world.members[&1].group().next(&[1, 3].into(), 1);
+    let removal = Some(Step::Change(MembershipChange::Remove(2)));
+    for crashes in 1..=4 {
+        world.members.remove(&3);
+        world.input(1, Input::Ended(3));
+        world.ticks(20);
+        world.start(3);
+        world.ticks(6);
+        assert!(world.members[&1].group().active.contains(&3));
+        assert_eq!(step(&world), None, "it has only just returned");
+        world.ticks(60);
+        assert_eq!(step(&world) == removal, crashes < 3);
+        assert_eq!(world.members[&1].group().can_spare(2), crashes < 3);
+    }
+    world.ticks(1200);
+    assert_eq!(step(&world), removal);
+}
+
+#[test]
+fn new_leader_watches_the_others_before_it_removes_one() {
+    let mut world = World::new(&[1, 2, 3]);
+    let step = |world: &World| world.members[&1].group().next(&[1, 3].into(), 1);
+    world.input(1, Input::Campaign);
+    world.ticks(5);
+    assert_eq!(step(&world), None);
+    world.ticks(15);
+    assert_eq!(
+        step(&world),
+        Some(Step::Change(MembershipChange::Remove(2)))
+    );
+}
