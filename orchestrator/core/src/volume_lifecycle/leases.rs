@@ -136,11 +136,20 @@ pub(crate) fn change_revocation(tx: &mut Tx<'_>, name: &str, edit: impl FnOnce(&
     });
 }
 
+/// Identifies a revocation. Its version alone does not: the writes of one entry see versions that
+/// later entries have again.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RevocationKey {
+    volume: String,
+    version: u64,
+    since: Timestamp,
+}
+
 /// What one leader knows of revoked leases. Its times are on that leader's monotonic clock.
 #[derive(Debug, Default)]
 pub struct LeaseTimer {
-    /// When it first saw each [`Revocation::version`] committed.
-    seen_at: BTreeMap<u64, Timestamp>,
+    /// When it first saw each revocation committed.
+    seen_at: BTreeMap<RevocationKey, Timestamp>,
     /// The holders that are down, with their missed probes in a row once one has ended.
     missed: BTreeMap<NodeId, Option<u32>>,
     to_probe: BTreeSet<NodeId>,
@@ -184,16 +193,16 @@ impl LeaseTimer {
         let (before, state) = (std::mem::take(self), State::clone(tx));
         let revoked = state.volumes().filter_map(|volume| {
             let length = volume.current_lease()?.terms.after;
-            Some((
-                &volume.name,
-                volume.owner()?,
-                volume.revocation()?.version,
-                length,
-            ))
+            Some((&volume.name, volume.owner()?, volume.revocation()?, length))
         });
-        for (name, owner, version, length) in revoked {
-            let seen_at = before.seen_at.get(&version).copied().unwrap_or(now);
-            self.seen_at.insert(version, seen_at);
+        for (name, owner, revocation, length) in revoked {
+            let key = RevocationKey {
+                volume: name.clone(),
+                version: revocation.version,
+                since: revocation.since,
+            };
+            let seen_at = before.seen_at.get(&key).copied().unwrap_or(now);
+            self.seen_at.insert(key, seen_at);
             self.due = Some(now + REVIEW_PERIOD);
             let missed = match state.node(owner) {
                 None => Some(PROBES),

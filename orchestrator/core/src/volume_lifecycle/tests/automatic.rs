@@ -325,3 +325,17 @@ fn shorter_lease_counts_from_its_confirmation_if_that_arrives_after_the_revocati
     let loss = scene.bench.volume("data").loss.clone().unwrap();
     assert!(loss.until > confirmed_at, "{loss:?}");
 }
+
+#[test]
+fn later_revocation_with_the_same_version_waits_a_whole_lease() {
+    let mut scene = Scene::new();
+    scene.lose();
+    scene.wait(50);
+    let now = scene.bench.now;
+    scene.bench.change(|tx| {
+        crate::volume_lifecycle::leases::change_revocation(tx, "wal", |later| later.since = now);
+    });
+    scene.wait(10);
+    let has_expired = |name| scene.bench.volume(name).revocation().unwrap().has_expired;
+    assert!(has_expired("data") && !has_expired("wal"));
+}
