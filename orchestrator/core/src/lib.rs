@@ -10,6 +10,8 @@ pub mod allocate;
 pub mod artifacts;
 mod bans;
 pub mod cluster_backup;
+pub mod codec;
+mod codec_types;
 pub mod consensus;
 pub mod control;
 pub mod difference;

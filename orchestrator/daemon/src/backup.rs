@@ -8,11 +8,11 @@
 //! state. Numbers are big-endian. The module owns the format; it must not know what the state is
 //! used for.
 
+use orch_core::codec::{Decode as _, Encode as _};
 use orch_core::level::Level;
-use orch_core::store::State;
+use orch_core::store::{DatedState, State};
 use orch_core::time::Timestamp;
 use orchd_trust::seal::UnlockKey;
-use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 const MAGIC: &[u8] = b"orchd swarm backup\n";
@@ -20,7 +20,7 @@ const MAGIC: &[u8] = b"orchd swarm backup\n";
 const NEWEST: u32 = Level::CURRENT.0;
 
 /// The state of a cluster at one moment.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
     /// When it was taken, by the clock of the manager that was asked.
     pub taken_at: Timestamp,
@@ -55,7 +55,9 @@ impl Backup {
     /// Makes the file, which only `key` opens.
     pub fn seal(&self, key: &UnlockKey) -> Result<Vec<u8>, BackupError> {
         let unwritten = |e: String| BackupError::Unwritten(e);
-        let plain = rmp_serde::to_vec_named(self).map_err(|e| unwritten(e.to_string()))?;
+        let Self { taken_at, state } = self.clone();
+        let content = DatedState { taken_at, state };
+        let plain = content.to_bytes().map_err(|e| unwritten(e.to_string()))?;
         let sealed = key.seal(MAGIC, &plain);
         let sealed = sealed.map_err(|e| unwritten(e.to_string()))?;
         let digest = Sha256::digest(&sealed);
@@ -66,7 +68,9 @@ impl Backup {
     /// Reads a file.
     pub fn open(file: &[u8], key: &UnlockKey) -> Result<Self, BackupError> {
         let plain = unseal(file, key)?;
-        rmp_serde::from_slice(&plain).map_err(|_| BackupError::Damaged)
+        let DatedState { taken_at, state } =
+            DatedState::from_bytes(&plain).map_err(|_| BackupError::Damaged)?;
+        Ok(Self { taken_at, state })
     }
 }
 

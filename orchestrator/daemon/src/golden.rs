@@ -63,7 +63,7 @@ fn backup(release: &str) -> Backup {
     let file = fs::read(golden(release, "swarm.backup")).unwrap();
     let backup = Backup::open(&file, &key).unwrap();
     let value = |bytes: &[u8]| rmp_serde::from_slice::<Value>(bytes).unwrap();
-    let again = rmp_serde::to_vec_named(&backup).unwrap();
+    let again = unseal(&backup.seal(&key).unwrap(), &key).unwrap();
     assert_kept(&value(&unseal(&file, &key).unwrap()), &value(&again), "");
     backup
 }

@@ -39,7 +39,7 @@ impl ManagerClient {
     /// Reports on copies of tracked volumes, and on operations.
     pub async fn report_storage(&self, reports: &[VolumeReport]) -> Result<(), RpcError> {
         let request = ReportStorageRequest {
-            reports: wire::encode(&reports)?,
+            reports: wire::encode(reports)?,
         };
         let response = self.call(request, |mut c, r| async move { c.report_storage(r).await });
         response.await.map(drop)

@@ -280,7 +280,7 @@ impl ManagerClient {
     /// Reports the status of tasks.
     pub(super) async fn report_tasks(&self, reports: &[TaskReport]) -> Result<(), RpcError> {
         let request = ReportTasksRequest {
-            reports: wire::encode(&reports)?,
+            reports: wire::encode(reports)?,
         };
         self.call(request, |mut c, r| async move { c.report_tasks(r).await })
             .await

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use orch_core::codec::{Decode, Encode};
 use orch_core::objects::disk::DiskVolumes;
 use orch_core::objects::{HostVolumes, VolumeMark};
 use orch_proto::ReportVolumesRequest;
 use orchd_trust::pki::RootCertificate;
 use orchd_trust::pki::chain::Issued;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tonic::Status;
 
 use super::RpcError;
@@ -18,19 +17,21 @@ use super::RpcError;
 pub const MAX_MESSAGE: usize = 64 << 20;
 
 /// Encodes an object as MessagePack with field names.
-pub fn encode(object: &impl Serialize) -> Result<Vec<u8>, Status> {
-    rmp_serde::to_vec_named(object).map_err(|e| Status::internal(format!("cannot encode: {e}")))
+pub fn encode(object: &(impl Encode + ?Sized)) -> Result<Vec<u8>, Status> {
+    object
+        .to_bytes()
+        .map_err(|e| Status::internal(format!("cannot encode: {e}")))
 }
 
 /// Decodes an object that a node sent.
-pub fn decode_request<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, Status> {
-    rmp_serde::from_slice(bytes)
+pub fn decode_request<T: Decode>(what: &str, bytes: &[u8]) -> Result<T, Status> {
+    T::from_bytes(bytes)
         .map_err(|e| Status::invalid_argument(format!("the {what} cannot be read: {e}")))
 }
 
 /// Decodes an object that a manager sent.
-pub fn decode_answer<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
-    rmp_serde::from_slice(bytes).map_err(|e| RpcError::BadAnswer(e.to_string()))
+pub fn decode_answer<T: Decode>(bytes: &[u8]) -> Result<T, RpcError> {
+    T::from_bytes(bytes).map_err(|e| RpcError::BadAnswer(e.to_string()))
 }
 
 /// Metadata key of the leader's address, in the refusal of another manager. Empty if it knows none.

@@ -270,7 +270,7 @@ impl Leader {
                 let applied = working.apply(working.version() + 1, decided.iter().cloned());
                 match applied {
                     Ok(()) => {
-                        bytes += store::size(&decided);
+                        bytes += store::entry_size(&decided);
                         changes.extend(decided);
                         completions.push(complete);
                     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::control::{self, Actor, Command, ControlError};
+use orch_core::control::{self, Actor, Command, ControlError, Delegated};
 use orch_core::objects::token::Role;
 use orch_core::store::State;
 use orch_core::usage::{Reports, Usage};
@@ -16,7 +16,6 @@ use orch_proto::{
 };
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -53,32 +52,23 @@ pub enum Freshness {
     Incomplete,
 }
 
-/// A command with the caller for whom it runs.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Delegated {
-    actor: Actor,
-    command: Command,
+fn encode_command(delegated: &Delegated) -> Result<ControlRequest, Status> {
+    let mut request = ControlRequest::default();
+    match delegated.actor.is_unrestricted() {
+        true => request.command = wire::encode(&delegated.command)?,
+        false => request.delegated = wire::encode(delegated)?,
+    }
+    Ok(request)
 }
 
-impl Delegated {
-    fn encode(&self) -> Result<ControlRequest, Status> {
-        let mut request = ControlRequest::default();
-        match self.actor.is_unrestricted() {
-            true => request.command = wire::encode(&self.command)?,
-            false => request.delegated = wire::encode(self)?,
-        }
-        Ok(request)
+pub(super) fn decode_command(request: &ControlRequest) -> Result<Delegated, Status> {
+    if !request.delegated.is_empty() {
+        return wire::decode_request("command", &request.delegated);
     }
-
-    pub(super) fn decode(request: &ControlRequest) -> Result<Self, Status> {
-        if !request.delegated.is_empty() {
-            return wire::decode_request("command", &request.delegated);
-        }
-        Ok(Self {
-            actor: Actor::with_role(Role::Admin),
-            command: wire::decode_request("command", &request.command)?,
-        })
-    }
+    Ok(Delegated {
+        actor: Actor::with_role(Role::Admin),
+        command: wire::decode_request("command", &request.command)?,
+    })
 }
 
 /// Access to the cluster's state and commands, on any manager.
@@ -257,7 +247,7 @@ impl Control {
         let failed = |error: String| WriteError::Unavailable(error);
         delegated.command.check_level(&self.manager.state())?;
         let mut client = self.connect(leader).await?;
-        let request = delegated.encode().map_err(|e| failed(e.to_string()))?;
+        let request = encode_command(delegated).map_err(|e| failed(e.to_string()))?;
         let answer = tokio::time::timeout(ANSWER, client.control(request)).await;
         let answer = match answer.map(|answer| answer.map_err(RpcError::from)) {
             Ok(Ok(answer)) => answer.into_inner(),

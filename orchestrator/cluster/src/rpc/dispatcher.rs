@@ -143,7 +143,10 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<ReportUsageResponse>, Status> {
         let node = Peer::of(&request)?.node;
         let sample = wire::decode_request("usage sample", &request.into_inner().sample)?;
-        let measured = SessionEvent::Measured { node, sample };
+        let measured = SessionEvent::Measured {
+            node,
+            sample: Box::new(sample),
+        };
         self.manager.session(measured).await;
         let details_on_demand = self.manager.state().level() >= Level::FIFTH;
         Ok(Response::new(ReportUsageResponse { details_on_demand }))

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::access::Peer;
 use super::carrier::{FROM_ADDRESS, FROM_ID, Inbound, Inbox};
-use super::control::{Delegated, run_here};
+use super::control::{decode_command, run_here};
 use super::feed::Source;
 use super::logs::{Logs, PATIENCE};
 use super::refused::write_refused;
@@ -164,7 +164,7 @@ impl managers_server::Managers for Managers {
         &self,
         request: Request<ControlRequest>,
     ) -> Result<Response<ControlResponse>, Status> {
-        let command = Delegated::decode(request.get_ref())?;
+        let command = decode_command(request.get_ref())?;
         let outcome = match run_here(&self.manager, command).await {
             Ok(made) => Ok(made),
             Err(WriteError::Control(refused)) => Err(refused),

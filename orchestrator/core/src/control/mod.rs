@@ -41,7 +41,7 @@ mod token;
 mod volume;
 mod volume_lifecycle;
 
-pub use access::{Actor, StackPart, drop_short_aliases};
+pub use access::{Actor, Delegated, StackPart, drop_short_aliases};
 pub use add_on::{login_warning, schedule_fault, schedule_warning};
 pub use artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_image};
 pub use attachment::{

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use crate::codec;
+
 /// A message cannot be encoded.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("cannot encode a message to a node: {0}")]
 pub struct EncodeError(String);
 
 pub(super) fn encode(content: &impl Serialize) -> Result<Arc<[u8]>, EncodeError> {
-    let bytes = rmp_serde::to_vec_named(content).map_err(|e| EncodeError(e.to_string()))?;
+    let bytes = codec::append(Vec::new(), content).map_err(|e| EncodeError(e.to_string()))?;
     Ok(bytes.into())
 }
 

@@ -4,14 +4,14 @@
 //! a mark and the level come first, so that an older manager stops instead of dropping what it does
 //! not know.
 
-use std::io;
-
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::kinds::{Object, State};
 use super::state::Change;
+use crate::codec;
 use crate::objects::Level;
+use crate::time::Timestamp;
 
 /// The byte that MessagePack never uses.
 const MARK: u8 = 0xc1;
@@ -27,7 +27,17 @@ pub enum DecodeError {
     Damaged(String),
 }
 
+/// What the file of a backup contains.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DatedState {
+    /// When the backup was taken.
+    pub taken_at: Timestamp,
+    /// Everything that was committed by then.
+    pub state: State,
+}
+
 /// An entry with changes to `state`. An entry that raises the level needs the new level.
+#[inline(never)]
 pub fn encode_entry(
     state: &State,
     changes: &[Change],
@@ -40,33 +50,21 @@ pub fn encode_entry(
 }
 
 /// A snapshot of `state`.
+#[inline(never)]
 pub fn encode_state(state: &State) -> Result<Vec<u8>, rmp_serde::encode::Error> {
     encode(state.level(), state)
 }
 
 /// The bytes that `content` takes in an entry or a snapshot.
-pub fn size(content: &(impl Serialize + ?Sized)) -> usize {
-    let mut counter = Counter(0);
-    let mut serializer = rmp_serde::Serializer::new(&mut counter).with_struct_map();
-    match content.serialize(&mut serializer) {
-        Ok(()) => counter.0,
-        // It fits nowhere.
-        Err(_) => usize::MAX,
-    }
+pub(crate) fn size(content: &(impl Serialize + ?Sized)) -> usize {
+    // What cannot be encoded fits nowhere.
+    codec::append(Vec::new(), content).map_or(usize::MAX, |bytes| bytes.len())
 }
 
-/// Counts the bytes that are written, and drops them.
-struct Counter(usize);
-
-impl io::Write for Counter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len();
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+/// The bytes that `changes` take in an entry.
+#[inline(never)]
+pub fn entry_size(changes: &[Change]) -> usize {
+    size(changes)
 }
 
 fn encode<T: Serialize + ?Sized>(
@@ -78,12 +76,23 @@ fn encode<T: Serialize + ?Sized>(
         bytes.push(MARK);
         bytes.extend(level.0.to_be_bytes());
     }
-    let mut serializer = rmp_serde::Serializer::new(&mut bytes).with_struct_map();
-    content.serialize(&mut serializer)?;
-    Ok(bytes)
+    codec::append(bytes, content)
 }
 
-/// The changes of an entry, or the state of a snapshot, for an orchd of the level `own`.
+/// The changes of an entry, for an orchd of the level `own`.
+#[inline(never)]
+pub fn decode_entry(bytes: &[u8], own: Level) -> Result<Vec<Change>, DecodeError> {
+    decode(bytes, own)
+}
+
+/// The state of a snapshot, for an orchd of the level `own`.
+#[inline(never)]
+pub fn decode_state(bytes: &[u8], own: Level) -> Result<State, DecodeError> {
+    decode(bytes, own)
+}
+
+/// An entry or a snapshot as any type. The calling crate compiles the decoder, so the daemon uses
+/// [`decode_entry`] and [`decode_state`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8], own: Level) -> Result<T, DecodeError> {
     let content = match bytes.strip_prefix(&[MARK]) {
         None => bytes,

@@ -15,7 +15,11 @@ mod tables;
 mod tx;
 pub mod usage;
 
-pub use encoding::{DecodeError, decode, encode_entry, encode_state, size};
+pub(crate) use encoding::size;
+pub use encoding::{
+    DatedState, DecodeError, decode, decode_entry, decode_state, encode_entry, encode_state,
+    entry_size,
+};
 pub use index::{Holders, Load, TakenAddresses};
 pub use kinds::{Object, ObjectKey, State};
 pub use merge::merged;

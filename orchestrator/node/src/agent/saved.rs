@@ -18,6 +18,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use orch_core::codec::{Decode as _, Encode as _};
 use orch_core::dispatch::{Assignment, AssignmentChange};
 use orch_core::ids::NodeId;
 use orch_core::network::DesiredNetwork;
@@ -101,8 +102,8 @@ impl SavedAssignment {
             return Ok(None);
         }
         let plain = self.seal.open(PLACE, &whole.sealed.0)?;
-        let mut assignment: Assignment =
-            rmp_serde::from_slice(&plain).context("the assignment cannot be read")?;
+        let mut assignment =
+            Assignment::from_bytes(&plain).context("the assignment cannot be read")?;
         if place == released_in(&self.folder) {
             // The next one is saved as a whole.
             return Ok(Some(assignment));
@@ -127,8 +128,7 @@ impl SavedAssignment {
             number += 1;
             anyhow::ensure!(entry.number == number, "change {number} is missing");
             let plain = self.seal.open(CHANGE_PLACE, &entry.sealed.0)?;
-            let change: AssignmentChange =
-                rmp_serde::from_slice(&plain).context("a change cannot be read")?;
+            let change = AssignmentChange::from_bytes(&plain).context("a change cannot be read")?;
             assignment.apply_change(change);
         }
         let complete = Assignment {
@@ -197,7 +197,7 @@ impl SavedAssignment {
         let Some(change) = saved.assignment.change_to(&next) else {
             return Ok(());
         };
-        let plain = rmp_serde::to_vec_named(&change).context("cannot encode a change")?;
+        let plain = change.to_bytes().context("cannot encode a change")?;
         let entry = Entry {
             number: saved.number + 1,
             sealed: Content(self.seal.seal(CHANGE_PLACE, &plain)?),
@@ -215,7 +215,9 @@ impl SavedAssignment {
     }
 
     fn save_whole(&mut self, assignment: Assignment) -> anyhow::Result<()> {
-        let plain = rmp_serde::to_vec_named(&assignment).context("cannot encode the assignment")?;
+        let plain = assignment
+            .to_bytes()
+            .context("cannot encode the assignment")?;
         let number = self.saved.as_ref().map_or(0, |saved| saved.number + 1);
         let whole = Whole {
             node: self.node.clone(),

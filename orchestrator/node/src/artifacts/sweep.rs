@@ -8,6 +8,7 @@ use std::{fs, io};
 use orch_content::unpack::Directory;
 use orch_content::{Blob, Digest, Store};
 use orch_core::agent::holdings::{Evidence, Found, Holdings, VolumeContent};
+use orch_core::codec::{Decode as _, Encode as _};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orchd_trust::durable;
 
@@ -108,7 +109,7 @@ fn content_of(directory: &Directory) -> VolumeContent {
 }
 
 fn read_holdings(path: &Path, store: &Store) -> Holdings {
-    let decode = |bytes: Vec<u8>| rmp_serde::from_slice(&bytes).map_err(io::Error::other);
+    let decode = |bytes: Vec<u8>| Holdings::from_bytes(&bytes).map_err(io::Error::other);
     match fs::read(path).and_then(decode) {
         Ok(holdings) => holdings,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Holdings::default(),
@@ -120,7 +121,7 @@ fn read_holdings(path: &Path, store: &Store) -> Holdings {
 }
 
 fn write_holdings(path: &Path, holdings: &Holdings) -> io::Result<()> {
-    let bytes = rmp_serde::to_vec_named(holdings).map_err(io::Error::other)?;
+    let bytes = holdings.to_bytes().map_err(io::Error::other)?;
     durable::write(path, &bytes)
 }
 

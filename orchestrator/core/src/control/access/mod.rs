@@ -54,6 +54,15 @@ pub struct Actor {
     pub rights: Rights,
 }
 
+/// A command with the caller for whom it runs.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Delegated {
+    /// The caller.
+    pub actor: Actor,
+    /// What it asks for.
+    pub command: Command,
+}
+
 impl Actor {
     /// A caller without a token.
     pub fn with_role(role: Role) -> Self {
