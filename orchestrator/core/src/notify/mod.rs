@@ -267,7 +267,11 @@ impl Message {
 }
 
 /// Stores a receiver's delivery, unless it was removed, or replaced by one of the same name.
-pub fn record(tx: &mut Tx<'_>, receiver: Receiver) {
+///
+/// Incidents that an older manager could not read are left out, so the next leader may repeat them.
+pub fn record(tx: &mut Tx<'_>, mut receiver: Receiver) {
+    let incidents = &mut receiver.delivery.incidents;
+    incidents.retain(|incident| incident.key.kind.level() <= tx.level());
     let stored = tx.receiver(&receiver.name).map(|stored| stored.meta);
     if let Some(meta) = stored.filter(|meta| meta.created_at == receiver.meta.created_at) {
         tx.put(Receiver { meta, ..receiver });

@@ -36,8 +36,23 @@ pub fn of_node(node: &Node, reports: &Reports) -> Vec<Problem> {
         outage.map(|outage| outage.after_minutes(minutes)),
         of_disk(node, reports),
         refusal.map(|refusal| Problem::new(Kind::CertificateNotRenewed, name, refusal)),
+        of_loops(node, reports),
     ];
     found.into_iter().flatten().collect()
+}
+
+fn of_loops(node: &Node, reports: &Reports) -> Option<Problem> {
+    let faults = &reports.get(&node.id)?.sample.loop_faults;
+    if faults.is_empty() || !node.may_serve() {
+        return None;
+    }
+    let faults = faults.iter().map(|fault| {
+        let predicate = if fault.hangs { "hangs" } else { "has panicked" };
+        format!("the loop \"{}\" {predicate}", fault.name)
+    });
+    let faults = Vec::from_iter(faults).join(", ");
+    let detail = format!("{faults}; that node's log and doctor say more");
+    Some(Problem::new(Kind::LoopFailing, node.name(), detail).at_once())
 }
 
 fn of_disk(node: &Node, reports: &Reports) -> Option<Problem> {

@@ -110,6 +110,7 @@ impl Sampler {
                 Some(_) => Some(of_tasks),
             },
             tasks: samples.collect(),
+            loop_faults: Vec::new(),
         }
     }
 

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::level::Level;
+
 /// What is wrong. The names are stored, and users see them in metrics and notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "`Kind::describe` has the words for each")]
@@ -26,6 +28,7 @@ pub enum Kind {
     NodeDiskFilling,
     CertificateNotRenewed,
     EncryptionFault,
+    LoopFailing,
     VolumeUnavailable,
     VolumeMoveFailed,
     VolumeRecovered,
@@ -107,6 +110,7 @@ impl Kind {
             Self::NodeDiskFilling => (Node, Warning, "is low on disk space"),
             Self::CertificateNotRenewed => (Node, Warning, "cannot renew its certificate"),
             Self::EncryptionFault => (Node, Warning, "has an encryption fault"),
+            Self::LoopFailing => (Node, Warning, "has an internal error"),
             Self::VolumeUnavailable => (Volume, Critical, "is unavailable"),
             Self::VolumeMoveFailed => (Volume, Warning, "cannot be moved"),
             Self::VolumeRecovered => (Volume, Critical, "was recovered from a backup"),
@@ -126,6 +130,18 @@ impl Kind {
             Self::TokenExpired => (Token, Warning, "has expired"),
             Self::ReceiverFailing => (Receiver, Warning, "gets no notifications"),
             Self::Test => (Receiver, Warning, "works. This is a test"),
+        }
+    }
+
+    /// The feature level from which all managers can read its name.
+    pub fn level(self) -> Level {
+        if matches!(
+            self,
+            Self::LoopFailing | Self::BackupPassedOver | Self::VerificationFailed
+        ) {
+            Level::SIXTH
+        } else {
+            Level::FIFTH
         }
     }
 
@@ -184,6 +200,7 @@ impl ProblemKey {
         let object = &self.object;
         match self.kind.subject() {
             Subject::Service => format!("orchctl why {object}"),
+            Subject::Node if self.kind == Kind::LoopFailing => "orchctl doctor".to_owned(),
             Subject::Node => "orchctl node ls".to_owned(),
             Subject::Volume => format!("orchctl volume inspect {object}"),
             Subject::SwarmBackup => "orchctl swarm backup-schedule show".to_owned(),

@@ -60,6 +60,19 @@ pub struct NodeSample {
     pub oom_kills: Option<u64>,
     /// Its running tasks.
     pub tasks: BTreeMap<TaskId, TaskSample>,
+    /// What is wrong with its daemon's background loops. Nodes before 0.6.0 do not report it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub loop_faults: Vec<LoopFault>,
+}
+
+/// A background loop that does not work.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LoopFault {
+    /// The name of the loop.
+    pub name: String,
+    /// Whether it hangs. Otherwise it has panicked, and not recovered yet.
+    pub hangs: bool,
 }
 
 /// A task's use of resources.
