@@ -37,6 +37,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use orch_core::objects::token::Role;
 use orchd_daemon::{Daemon, Membership};
+use orchd_loops::{Loops, keep};
 use orchd_node::sockets::Socket;
 use tokio_util::sync::CancellationToken;
 
@@ -74,27 +75,14 @@ async fn answer(
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let mut resumed = daemon.follow();
-    let api = Api::until(daemon.clone(), shutdown.clone());
+    let api = Api::until(daemon, shutdown.clone());
     let listening = Listening::open(&api, socket, roles).await?;
-    let following = events::follow(api.events.clone(), daemon);
-    tokio::spawn(shutdown.clone().run_until_cancelled_owned(following));
-    let copying = peers::audit_copies::follow(api.clone());
-    tokio::spawn(shutdown.clone().run_until_cancelled_owned(copying));
-    let recording = tokio::spawn(page::record(api.clone(), shutdown.clone()));
-    tokio::spawn(remote::answer_managers(
-        api.clone(),
-        routes::node::router(api.clone()),
-        shutdown.clone(),
-    ));
-    tokio::spawn(
-        shutdown
-            .clone()
-            .run_until_cancelled_owned(bulk::relay::serve(api.clone())),
-    );
-    let backing_up = cluster_backup::save::follow(api.clone());
-    tokio::spawn(shutdown.clone().run_until_cancelled_owned(backing_up));
-    let notifying = notify::follow(api.clone());
-    tokio::spawn(shutdown.clone().run_until_cancelled_owned(notifying));
+    tokio::spawn(start_loops(&api, &shutdown).run_until(shutdown.clone().cancelled_owned()));
+    // It ends by itself, when it has saved the events.
+    let handles = (api.clone(), shutdown.clone());
+    let recording = tokio::spawn(keep("web UI history", handles, |(api, shutdown)| {
+        page::record(api, shutdown)
+    }));
     // Until this host knows its role, it would refuse requests that it can answer a moment later.
     let known = resumed.wait_for(|membership| !matches!(membership, Membership::Pending));
     let known = tokio::time::timeout(START_PATIENCE, known);
@@ -113,6 +101,22 @@ async fn answer(
         tracing::warn!("the last events of the web UI are not saved: the disk is too slow");
     }
     Ok(())
+}
+
+fn start_loops(api: &Api, shutdown: &CancellationToken) -> Loops {
+    let mut loops = Loops::default();
+    loops.keep("events", api.clone(), |api| {
+        events::follow(api.events.clone(), api.daemon.clone())
+    });
+    loops.keep("audit copies", api.clone(), peers::audit_copies::follow);
+    let handles = (api.clone(), shutdown.clone());
+    loops.keep("calls of managers", handles, |(api, shutdown)| {
+        remote::answer_managers(api.clone(), routes::node::router(api), shutdown)
+    });
+    loops.keep("bulk relay", api.clone(), bulk::relay::serve);
+    loops.start("swarm backups", cluster_backup::save::Backups::new(api));
+    loops.keep("notifications", api.clone(), notify::follow);
+    loops
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ use orch_core::objects::HostName;
 use orch_core::objects::http::certificate::Source;
 use orch_core::store::State;
 use orchd_cluster::manager::{ManagerHandle, now};
+use orchd_loops::{Round, long_round, observe, round};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
@@ -41,24 +42,15 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs until the manager stops.
 pub async fn keep(manager: ManagerHandle, dns_hook: Option<PathBuf>) {
-    let mut leadership = manager.leadership();
     let shared = Arc::new(Shared::new(manager, dns_hook));
-    while leadership
-        .wait_for(|leader| leader.established)
-        .await
-        .is_ok()
-    {
-        tokio::select! {
-            () = lead(&shared) => return,
-            _ = leadership.wait_for(|leader| !leader.established) => {}
-        }
-    }
+    shared.manager.while_leading(|| lead(&shared)).await;
 }
 
 /// Returns when the manager has stopped. Dropping it ends all jobs.
 async fn lead(shared: &Arc<Shared>) {
     let (mut states, mut jobs) = (shared.manager.watch(), Jobs::default());
     loop {
+        let round = Round::begin();
         let mut seen = shared.manager.state();
         if !Upkeep::of(&seen, now()).is_empty() {
             let written = shared.manager.write(|tx| {
@@ -72,6 +64,7 @@ async fn lead(shared: &Arc<Shared>) {
         }
         let pause = jobs.follow(shared, &seen);
         let pause = Upkeep::due(&seen).map_or(pause, |due| pause.min(due.since(now())));
+        drop(round);
         let is_relevant = |state: &State| {
             let before = std::mem::replace(&mut seen, state.clone());
             orch_core::http::has_changed(&before, state)
@@ -107,10 +100,13 @@ impl Jobs {
             {
                 self.running.extend(obsolete.remove_entry(&job.name));
             } else {
-                let task = self.tasks.spawn(work(Worker {
+                let worker = Worker {
                     shared: Arc::clone(shared),
                     job: job.clone(),
-                }));
+                };
+                // An order waits for its name to resolve, and for its turn.
+                let working = observe("certificate orders", long_round(work(worker)));
+                let task = self.tasks.spawn(working);
                 self.running.insert(job.name.clone(), (job, task));
             }
         }
@@ -139,7 +135,7 @@ async fn work(worker: Worker) {
     };
     let progress =
         result.unwrap_or_else(|failure| Progress::Failed(failure.setback, failure.message));
-    if worker.record(progress).await.is_err() {
+    if round(worker.record(progress)).await.is_err() {
         sleep(RETRY_PAUSE).await;
     }
 }

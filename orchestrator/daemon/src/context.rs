@@ -21,7 +21,6 @@ pub(super) struct Context {
     /// Gets the tracked volumes while an agent runs.
     pub volumes: watch::Sender<Option<orchd_node::volumes::Volumes>>,
     pub details: watch::Sender<Option<orchd_node::usage::Details>>,
-    pub loops: watch::Sender<orchd_node::loops::Statuses>,
     pub call_backs: broadcast::Sender<CallBack>,
     pub failures: mpsc::Sender<FailureReport>,
 }

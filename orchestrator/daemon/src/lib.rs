@@ -37,7 +37,6 @@ use orchd_cluster::manager::WriteError;
 use orchd_cluster::rpc::control::Control;
 use orchd_link::call_back::CallBack;
 use orchd_link::{ClockOffset, RpcError};
-use orchd_node::loops::Statuses;
 use orchd_node::netplane::NetPlane;
 use orchd_node::options::Options;
 use orchd_node::plugin::{Driver, Port};
@@ -300,7 +299,6 @@ pub struct Daemon {
     plane: watch::Receiver<Option<NetPlane>>,
     volumes: watch::Receiver<Option<Volumes>>,
     details: watch::Receiver<Option<Details>>,
-    loops: watch::Receiver<Statuses>,
     driver: Driver,
     call_backs: broadcast::Sender<CallBack>,
 }
@@ -317,7 +315,6 @@ impl Daemon {
             plane: watch::channel(None).1,
             volumes: watch::channel(None).1,
             details: watch::channel(None).1,
-            loops: watch::channel(Statuses::new()).1,
             driver: Driver::default(),
             call_backs: broadcast::Sender::new(1),
         }
@@ -340,7 +337,6 @@ impl Daemon {
         let (plane_tx, plane) = watch::channel(None);
         let (volumes_tx, volumes) = watch::channel(None);
         let (details_tx, details) = watch::channel(None);
-        let (loops_tx, loops) = watch::channel(Statuses::new());
         let (failures, failed) = mpsc::channel(8);
         let call_backs = broadcast::Sender::new(CALL_BACKS);
         let host = ThisHost {
@@ -354,7 +350,6 @@ impl Daemon {
             plane: plane_tx,
             volumes: volumes_tx,
             details: details_tx,
-            loops: loops_tx,
             call_backs: call_backs.clone(),
             failures,
         };
@@ -369,7 +364,6 @@ impl Daemon {
                 plane,
                 volumes,
                 details,
-                loops,
                 driver,
                 call_backs,
             },
@@ -411,11 +405,6 @@ impl Daemon {
     /// Reads the details of this node's tasks, while its agent runs.
     pub fn task_details(&self) -> Option<Details> {
         self.details.borrow().clone()
-    }
-
-    /// The statuses of the agent's loops; none while no agent runs.
-    pub fn loops(&self) -> Statuses {
-        self.loops.borrow().clone()
     }
 
     /// This host's data plane, while it is a member whose agent runs.

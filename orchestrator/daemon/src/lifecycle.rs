@@ -17,6 +17,7 @@ use orch_core::objects::Network;
 use orch_core::objects::node::{NodeDescription, Role};
 use orchd_link::session::Fault;
 use orchd_link::standing;
+use orchd_loops::observe;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::seal::{SealError, UnlockKey};
 use tokio::sync::{mpsc, watch};
@@ -59,7 +60,7 @@ impl Lifecycle {
         let task = tokio::spawn(async move {
             // Whatever ends the life cycle ends the process.
             let _guard = shutdown.drop_guard();
-            owner.run(commands, failed, token).await;
+            observe("membership", owner.run(commands, failed, token)).await;
         });
         Self { stop, task }
     }

@@ -13,6 +13,7 @@ use orchd_cluster::rpc::control::Control;
 use orchd_cluster::rpc::server;
 use orchd_link::client;
 use orchd_link::standing::{self, Standing};
+use orchd_loops::Loops;
 use orchd_node::host;
 use orchd_node::netplane::NetPlane;
 use orchd_trust::pki::credentials::Credentials;
@@ -130,10 +131,16 @@ impl Managing {
         });
         let hosts = through(context.plane.subscribe());
         let (handle, leader) = manager::spawn(raft, addresses, hosts, stop.clone());
-        let locking = autolock::follow(handle.clone(), dir.seal()?.clone());
-        tasks.spawn(stop.clone().run_until_cancelled_owned(locking));
-        let issuing = orchd_certificates::keep(handle.clone(), context.options.dns_hook.clone());
-        tasks.spawn(stop.clone().run_until_cancelled_owned(issuing));
+        let mut loops = Loops::default();
+        let handles = (handle.clone(), dir.seal()?.clone());
+        loops.keep("autolock", handles, |(manager, seal)| {
+            autolock::follow(manager, seal)
+        });
+        let handles = (handle.clone(), context.options.dns_hook.clone());
+        loops.keep("certificates", handles, |(manager, dns_hook)| {
+            orchd_certificates::keep(manager, dns_hook)
+        });
+        tasks.spawn(loops.run_until(stop.clone().cancelled_owned()));
         let deciding = async move { leader.await.map_err(anyhow::Error::from) };
         let decider = ("the manager", Failure::managing as fn(String) -> Failure);
         supervise(&tasks, &stop, failures.clone(), decider, deciding);

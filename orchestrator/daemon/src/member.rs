@@ -12,6 +12,7 @@ use orchd_cluster::rpc::control::Control;
 use orchd_link::renewal::Renewer;
 use orchd_link::session::{self, Fault, LinkConfig};
 use orchd_link::{ClockOffset, Manager, ManagerClient};
+use orchd_loops::observe;
 use orchd_node::agent::{self, AgentContext};
 use orchd_node::engine::EngineError;
 use orchd_trust::pki::credentials::Credentials;
@@ -275,7 +276,6 @@ impl Running {
             plane: self.context.plane.clone(),
             volumes: self.context.volumes.clone(),
             details: self.context.details.clone(),
-            loops: self.context.loops.clone(),
             call_backs: self.context.call_backs.clone(),
             seal: seal.clone(),
             credentials: credentials.subscribe(),
@@ -286,7 +286,8 @@ impl Running {
     }
 
     fn start_renewal(&self, renewer: Renewer) {
-        let renewing = self.stop.clone().run_until_cancelled_owned(renewer.run());
+        let renewing = observe("node certificate", renewer.run());
+        let renewing = self.stop.clone().run_until_cancelled_owned(renewing);
         self.supervise("the renewal of the certificate", async move {
             Ok(renewing.await.unwrap_or(Ok(()))?)
         });

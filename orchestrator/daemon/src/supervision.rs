@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use orchd_node::panics;
+use orchd_loops::panics;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::join_all;
 use orch_core::dispatch::Assignment;
 use orch_core::trust::{self, Step, Trust};
+use orchd_loops::round;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::{PkiError, RootCertificate, signing};
 use orchd_trust::seal::Seal;
@@ -124,7 +125,7 @@ impl Renewer {
             return Ok(false);
         }
         if let Err(ended) = known.check_validity(SystemTime::now()) {
-            return Ok(self.replace(&known, &ended).await);
+            return Ok(round(self.replace(&known, &ended)).await);
         }
         let renewed = self.renew().await;
         if let Err(error) = &renewed {
@@ -197,7 +198,7 @@ impl Renewer {
     /// Gets a new certificate.
     async fn renew(&self) -> Result<(), RenewalError> {
         let old = Arc::clone(&self.credentials.borrow());
-        let renewed = self.client.renew(&old).await?;
+        let renewed = round(self.client.renew(&old)).await?;
         let role = renewed.identity().role;
         let tls_changed = renewed.tls_info() != old.tls_info();
         self.use_from_now_on(renewed)?;

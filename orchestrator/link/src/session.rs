@@ -9,10 +9,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::join;
 use orch_core::dispatch::{Assignment, Baseline, Piece, SessionReceiver, TaskReport};
 use orch_core::ids::NodeId;
 use orch_core::objects::node::NodeDescription;
 use orch_proto::{SessionMessage, SessionRequest};
+use orchd_loops::observe;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
 use tokio::sync::{mpsc, watch};
@@ -101,8 +103,8 @@ pub enum Fault {
 pub fn open<D, F, E>(config: LinkConfig<D>, tasks: &TaskTracker, stop: &CancellationToken) -> Link
 where
     D: Fn() -> F + Send + Sync + 'static,
-    F: Future<Output = Result<NodeDescription, E>> + Send,
-    E: std::fmt::Display + Send,
+    F: Future<Output = Result<NodeDescription, E>> + Send + 'static,
+    E: std::fmt::Display + Send + 'static,
 {
     let (connection, connection_rx) = watch::channel(None);
     let (assignments, assignments_rx) = watch::channel(None);
@@ -120,14 +122,16 @@ where
         fault,
         clock,
     };
-    let token = stop.clone();
-    tasks.spawn(async move { token.run_until_cancelled(session.run()).await });
     let reporter = Reporter {
         client: client.clone(),
         queue: report_queue,
     };
-    let token = stop.clone();
-    tasks.spawn(async move { token.run_until_cancelled(reporter.run()).await });
+    // In one task: a panic of either closes the assignments, which restarts the agent and its link.
+    let both = join(
+        observe("session", session.run()),
+        observe("task reports", reporter.run()),
+    );
+    tasks.spawn(stop.clone().run_until_cancelled_owned(both));
     let node = NodeLink {
         assignments: assignments_rx,
         reports,

@@ -16,12 +16,12 @@ use orch_core::objects::Task;
 use orch_core::objects::task::SlotId;
 use orch_core::time::Timestamp;
 use orch_proto::LogText;
+use orchd_loops::Periodic;
 use orchd_trust::durable;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use crate::engine::{Engine, LogSelection};
-use crate::loops::Periodic;
 use crate::options::Options;
 
 const MAX_LINES: usize = 200;

@@ -15,7 +15,7 @@
 //! | [`dns`] | DNS questions that the data plane does not answer |
 //! | `challenge` | ACME challenges that the HTTP proxy passes on |
 //! | [`doctor`] | whether tasks reach what they need |
-//! | [`loops`], [`tick`], [`panics`] | background loops, their timing, and what a panic fails |
+//! | `loop_faults` | what the leader learns of background loops that fail |
 //! | [`options`] | the daemon's command line |
 
 pub mod agent;
@@ -32,15 +32,13 @@ pub mod hook;
 pub mod host;
 mod listeners;
 mod locks;
-pub mod loops;
+mod loop_faults;
 pub mod netplane;
 pub mod options;
-pub mod panics;
 pub mod plugin;
 mod priority;
 pub mod sockets;
 pub mod templates;
-pub mod tick;
 pub mod usage;
 pub mod volumes;
 

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Parser;
 use orchd_daemon::{Daemon, StateDir};
+use orchd_loops::Loops;
 use orchd_node::options::{Action, LogFormat, Options};
 use orchd_node::plugin::Driver;
 use orchd_node::sockets::Sockets;
@@ -60,7 +61,7 @@ fn refuse(reason: &str) {
 
 fn start(options: Options) -> anyhow::Result<()> {
     log::start(&options.log_level, options.log_format)?;
-    orchd_node::panics::report();
+    orchd_loops::panics::report();
     allow_many_files()?;
     forbid_core_files()?;
     let sockets = Sockets::from_systemd().context("cannot use the sockets that systemd passes")?;
@@ -100,7 +101,9 @@ fn forbid_core_files() -> anyhow::Result<()> {
 
 async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {
     options.check_exposure().map_err(anyhow::Error::msg)?;
-    tokio::spawn(systemd::report_life());
+    let mut loops = Loops::default();
+    loops.keep("loop watchdog", (), |()| orchd_loops::watchdog());
+    loops.keep("systemd watchdog", (), |()| systemd::report_life());
     let state_dir = StateDir::open(&options.state_dir)?;
     let api = sockets.listen(&options.api_socket())?;
     if let Err(error) = orchd_node::sockets::admit_engine_group(&options.api_socket()) {
@@ -124,7 +127,7 @@ async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {
     let driving = tokio::spawn(orchd_node::plugin::serve(driver.clone(), plugin));
     let state_folder = options.state_dir.clone();
     let (daemon, lifecycle) = Daemon::start(options, state_dir, driver, shutdown.clone());
-    tokio::spawn(report::follow(daemon.follow(), state_folder));
+    report::start(&mut loops, daemon.follow(), state_folder);
     let served = orchd_api::serve(daemon, api, roles, shutdown).await;
     // The API may also end by itself, on an error: everything else must end with it.
     let lived = lifecycle.stop().await;

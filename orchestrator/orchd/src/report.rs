@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orch_core::objects::node::Role;
 use orchd_daemon::Membership;
+use orchd_loops::{Loops, round, tick};
 use orchd_standin::systemd;
 use orchd_trust::disk;
 use tokio::sync::watch;
@@ -20,11 +21,23 @@ pub fn status(words: &str) {
 }
 
 /// Reports each change of this host's membership, and whether the disk of the state folder is full.
-/// Never ends before the daemon does.
-pub async fn follow(mut membership: watch::Receiver<Membership>, state_dir: PathBuf) {
-    let (measured, mut shortage) = watch::channel(None);
-    // The disk is measured in its own task, because a disk in the network may not answer.
-    tokio::spawn(measure(state_dir, measured));
+pub fn start(loops: &mut Loops, membership: watch::Receiver<Membership>, state_dir: PathBuf) {
+    let (measured, shortage) = watch::channel(None);
+    // The disk is measured in its own loop, because a disk in the network may not answer.
+    let handles = (state_dir, measured);
+    loops.keep("disk space", handles, |(folder, measured)| {
+        measure(folder, measured)
+    });
+    let handles = (membership, shortage);
+    loops.keep("systemd status", handles, |(membership, shortage)| {
+        follow(membership, shortage)
+    });
+}
+
+async fn follow(
+    mut membership: watch::Receiver<Membership>,
+    mut shortage: watch::Receiver<Option<String>>,
+) {
     loop {
         let part = describe(&membership.borrow_and_update());
         match &*shortage.borrow_and_update() {
@@ -46,11 +59,11 @@ async fn measure(folder: PathBuf, shortage: watch::Sender<Option<String>>) {
     loop {
         let folders = [folder.clone()];
         let measured = tokio::task::spawn_blocking(move || disk::shortage(&folders));
-        let found = measured.await.unwrap_or_default();
+        let found = round(measured).await.unwrap_or_default();
         if *shortage.borrow() != found {
             shortage.send_replace(found);
         }
-        orchd_node::tick::wait(DISK_PAUSE).await;
+        tick::wait(DISK_PAUSE).await;
     }
 }
 

@@ -19,6 +19,7 @@ use orch_core::ids::ClusterId;
 use orch_core::objects::token::Role;
 use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
+use orchd_loops::observe_now;
 use tokio::sync::{oneshot, watch};
 
 pub use change::{Change, is_without_effect};
@@ -189,7 +190,8 @@ fn write(mut writers: [Writer; 2], queues: &[Queue; 2], messages: mpsc::Receiver
             .filter(|now| *now != last)
             .unwrap_or(last + Duration::from_nanos(1));
         (record.time, record.node) = (time(last), node.clone());
-        writers[series].append(&record)
+        let appended = observe_now("audit log", || writers[series].append(&record));
+        appended.map_err(io::Error::other)?
     };
     for message in messages {
         let (series, record) = match message {

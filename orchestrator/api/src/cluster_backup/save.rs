@@ -13,6 +13,7 @@ use orch_core::snapshots::{VolumeSnapshot, host};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::backup::Backup;
+use orchd_loops::{Loop, long_round, round};
 use orchd_node::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic, UnusedData};
 
 use super::blobs::Collector;
@@ -24,44 +25,49 @@ pub(super) const RETENTION_LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause before an outcome is written again.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Runs for as long as the daemon does.
-pub async fn follow(api: Api) {
-    Staging::remove_leftovers(api.daemon.options());
-    let mut membership = api.daemon.follow();
-    loop {
-        if let Ok(manager) = api.manager() {
-            serve(&api, &manager).await;
-        }
-        if membership.changed().await.is_err() {
-            return;
+/// The loop, which runs for as long as the daemon does.
+pub struct Backups {
+    api: Api,
+    is_first_run: bool,
+}
+
+impl Backups {
+    pub fn new(api: &Api) -> Self {
+        Self {
+            api: api.clone(),
+            is_first_run: true,
         }
     }
 }
 
+impl Loop for Backups {
+    async fn run(&mut self) {
+        let api = &self.api;
+        // Later, a restore may be using its directory.
+        if std::mem::take(&mut self.is_first_run) {
+            Staging::remove_leftovers(api.daemon.options());
+        }
+        api.while_leading(|manager| lead(api.clone(), manager))
+            .await;
+    }
+}
+
 /// Returns when the manager has stopped.
-async fn serve(api: &Api, manager: &Control) -> Option<()> {
-    let (mut states, mut leadership) = (manager.manager().watch(), manager.manager().leadership());
-    let due = || cluster_backup::job(&manager.state()).filter(|_| manager.manager().leads());
+async fn lead(api: Api, manager: Control) {
+    let mut states = manager.manager().watch();
     loop {
-        let job = due();
+        let job = cluster_backup::job(&manager.state());
         let working = async {
             if let Some(job) = &job {
-                carry_out(api, manager, job).await;
+                // One that takes too long becomes overdue.
+                long_round(carry_out(&api, &manager, job)).await;
             }
             pending().await
         };
-        let replaced = async {
-            while due() == job {
-                tokio::select! {
-                    changed = states.changed() => changed.ok()?,
-                    changed = leadership.changed() => changed.ok()?,
-                }
-            }
-            Some(())
-        };
+        let replaced = states.wait_for(|state| cluster_backup::job(state) != job);
         tokio::select! {
             () = working => {}
-            is_running = replaced => is_running?,
+            next = replaced => if next.is_err() { return },
         }
     }
 }
@@ -80,14 +86,14 @@ async fn carry_out(api: &Api, manager: &Control, job: &Job) {
         Ok(saved) => tracing::info!(snapshot = saved.snapshot, "backed up the swarm"),
         Err(error) => tracing::warn!("{error}"),
     }
-    // `serve` cancels this when the manager stops leading, or the backup is no longer due.
+    // This is dropped when the manager stops leading, or the backup is no longer due.
     loop {
         let (id, result) = (job.id.clone(), result.clone());
         let writing = manager.manager().write(move |tx| {
             cluster_backup::finish(tx, &id, result);
             Ok(())
         });
-        let Err(error) = writing.await else {
+        let Err(error) = round(writing).await else {
             return;
         };
         tracing::warn!(%error, "cannot record the swarm's backup; will retry");

@@ -119,6 +119,20 @@ impl Api {
         Ok(self.managing_member()?.1)
     }
 
+    /// Runs `work` in each term that this host leads, in whichever swarm, until the daemon stops.
+    pub async fn while_leading<F: Future>(&self, mut work: impl FnMut(Control) -> F) {
+        let mut membership = self.daemon.follow();
+        loop {
+            if let Ok(control) = self.manager() {
+                let manager = control.manager();
+                manager.while_leading(|| work(control.clone())).await;
+            }
+            if membership.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Like [`Api::manager`], with this host's membership.
     pub fn managing_member(&self) -> Result<(Member, Control), ApiError> {
         match self.daemon.membership() {

@@ -15,8 +15,7 @@ use orch_dataplane::{Check, VXLAN_PORT};
 use orchd_daemon::preflight::{self, Role};
 use orchd_daemon::{Member, Membership};
 use orchd_link::{ClockOffset, PORT};
-use orchd_node::loops::Statuses;
-use orchd_node::panics;
+use orchd_loops::{Status, Statuses, panics};
 use orchd_node::volumes::check_programs;
 use orchd_node::{agent, doctor};
 use orchd_trust::seal::SealError;
@@ -129,7 +128,9 @@ pub async fn doctor(
     let port = role.data_path_port;
     let mut checks = preflight::checks(api.daemon.options(), role).await?;
     checks.extend(preflight::membership(&api.daemon.membership()));
-    checks.push(internal_errors(&api.daemon.loops()));
+    let loops = orchd_loops::statuses();
+    checks.push(internal_errors(&loops));
+    checks.extend(hanging_loops(&loops));
     let state = api.manager().ok().map(|manager| manager.state());
     let volumes = api.daemon.volumes();
     checks.extend(check_programs(api.daemon.options(), volumes.as_ref(), state.as_ref()).await);
@@ -158,11 +159,9 @@ pub async fn doctor(
 
 /// A loop that keeps panicking is a failure, and any other panic a warning.
 fn internal_errors(loops: &Statuses) -> Check {
-    let (panics, now) = (panics::so_far(), tokio::time::Instant::now());
-    let failing = loops
-        .iter()
-        .filter(|(_, status)| status.failing_for(now).is_some());
-    let failing = Vec::from_iter(failing.map(|(name, _)| *name)).join(", ");
+    let panics = panics::so_far();
+    let failing = loop_names(loops, |status| status.failing_for.is_some());
+    let running = loops.values().filter(|status| status.is_running).count();
     let summary = format!(
         "{} since orchd started, the last at {}",
         panics.count, panics.last
@@ -173,9 +172,23 @@ fn internal_errors(loops: &Statuses) -> Check {
         (_, false) => check(Err(format!(
             "{summary}; these loops keep failing: {failing}"
         ))),
-        (0, true) => check(Ok(format!("none; {} loops run", loops.len()))),
+        (0, true) => check(Ok(format!("none; {running} loops run"))),
         (_, true) => check(Err(summary)).at_most_warning(),
     }
+}
+
+fn hanging_loops(loops: &Statuses) -> Option<Check> {
+    let hanging = loop_names(loops, |status| status.hangs);
+    (!hanging.is_empty()).then(|| {
+        let found = Err(format!("these loops hang: {hanging}"));
+        let fix = "if the engine and the disks work, restart orchd, and report its log";
+        Check::new("background loops", found, fix)
+    })
+}
+
+fn loop_names(loops: &Statuses, is_wanted: fn(&Status) -> bool) -> String {
+    let wanted = loops.iter().filter(|(_, status)| is_wanted(status));
+    Vec::from_iter(wanted.map(|(name, _)| *name)).join(", ")
 }
 
 /// The services whose tasks are root on their node, and on a manager control the cluster.

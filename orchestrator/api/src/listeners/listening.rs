@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures_util::future::join_all;
 use orch_core::objects::token::Role;
+use orchd_loops::{keep, tick};
 use orchd_node::options::TlsFiles;
 use orchd_node::sockets::Socket;
 use tokio_rustls::TlsAcceptor;
@@ -137,9 +138,13 @@ impl Listening {
                 .listen(Listener::Local(socket), shutdown.clone())
                 .await;
         };
+        let handles = (self.api.clone(), self.remote, shutdown.clone());
+        let remote = keep("remote API", handles, |(api, server, shutdown)| {
+            remote_listener::serve(api, server, shutdown)
+        });
         tokio::join!(
             join_all(Vec::from_iter(self.sockets.into_iter().map(listen))),
-            remote_listener::serve(self.api.clone(), self.remote, shutdown.clone()),
+            shutdown.run_until_cancelled(remote),
             shutdown.run_until_cancelled(join_all(self.endpoints.into_iter().map(serve))),
         );
     }
@@ -181,7 +186,7 @@ impl Endpoint {
             tracing::info!(option = self.option, address = self.address, "listening");
             let reserved = async {
                 while self.reserved_in().await.is_none() {
-                    orchd_node::tick::wait(PAUSE).await;
+                    tick::wait(PAUSE).await;
                 }
             };
             tokio::select! {

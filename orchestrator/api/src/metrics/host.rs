@@ -5,9 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use orch_core::objects::Level;
 use orch_dataplane::{DataPlane, ServiceCounters};
 use orchd_daemon::{Member, Membership};
-use orchd_node::loops::Statuses;
+use orchd_loops::{Statuses, panics};
 use orchd_node::netplane::NetPlane;
-use orchd_node::panics;
 
 use super::sheet::{Sheet, label};
 use crate::context::Api;
@@ -23,7 +22,7 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
     ];
     sheet.gauge("orchd_build_info", "The version of orchd.", [(build, 1)]);
     membership(&api.daemon.membership(), sheet);
-    loops(&api.daemon.loops(), sheet);
+    loops(&orchd_loops::statuses(), sheet);
     let help = "Open connections to the API.";
     sheet.value("orchd_api_connections", help, api.places.count());
     let help = "Open exec and attach streams to other nodes.";
@@ -50,25 +49,37 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
 fn loops(statuses: &Statuses, sheet: &mut Sheet) {
     let help = "Internal errors of this process.";
     sheet.counter("orchd_panics", help, [(Vec::new(), panics::so_far().count)]);
-    let now = tokio::time::Instant::now();
+    let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).ok();
     let each = || {
         statuses
             .iter()
             .map(|(name, status)| (label("loop", *name), status))
     };
     let restarts = each().map(|(name, status)| (name, status.restarts));
-    let help = "Times that a loop of the agent was started again after a panic.";
+    let help = "Times that a background loop was started again after a panic.";
     sheet.counter("orchd_loop_restarts", help, restarts);
-    let periods = each()
-        .filter_map(|(name, status)| Some((name, u64::try_from(status.period?.as_nanos()).ok()?)));
-    let help = "Time between the rounds of a periodic loop of the agent.";
+    let periods = each().filter_map(|(name, status)| Some((name, nanos(status.period?)?)));
+    let help = "Time between the rounds of a periodic background loop.";
     sheet.fraction("orchd_loop_period_seconds", help, periods);
-    let failing = each().map(|(name, status)| (name, u64::from(status.failing_for(now).is_some())));
+    let failing = each().map(|(name, status)| (name, u64::from(status.failing_for.is_some())));
     sheet.gauge(
         "orchd_loop_failing",
-        "Whether a loop of the agent keeps panicking.",
+        "Whether a background loop keeps panicking.",
         failing,
     );
+    let healthy = each().map(|(name, status)| (name, u64::from(status.is_healthy())));
+    let help = "0 while a background loop hangs, or has not recovered from a panic.";
+    sheet.gauge("orchd_loop_healthy", help, healthy);
+    let rounds = || each().filter_map(|(name, status)| Some((name, status.last_round?)));
+    let ends = rounds().filter_map(|(name, round)| {
+        let end = round.ended_at.duration_since(UNIX_EPOCH).ok()?;
+        Some((name, end.as_secs()))
+    });
+    let help = "When the last round of a background loop ended.";
+    sheet.gauge("orchd_loop_last_round_timestamp_seconds", help, ends);
+    let durations = rounds().filter_map(|(name, round)| Some((name, nanos(round.duration)?)));
+    let help = "How long the last round of a background loop took.";
+    sheet.fraction("orchd_loop_last_round_duration_seconds", help, durations);
 }
 
 fn membership(membership: &Membership, sheet: &mut Sheet) {

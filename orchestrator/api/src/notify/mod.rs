@@ -15,6 +15,8 @@ use orch_core::objects::Receiver;
 use orch_core::problems::{self, Problem};
 use orch_core::store::State;
 use orchd_cluster::manager::{ManagerHandle, now};
+use orchd_cluster::rpc::control::Control;
+use orchd_loops::{Round, observe, observe_now};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -31,35 +33,12 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(20);
 
 /// Runs for as long as the daemon does.
 pub async fn follow(api: Api) {
-    let mut membership = api.daemon.follow();
-    loop {
-        if let Ok(manager) = api.manager() {
-            serve(manager.manager()).await;
-        }
-        if membership.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Returns when the manager has stopped.
-async fn serve(manager: &ManagerHandle) -> Option<()> {
-    let mut leadership = manager.leadership();
-    loop {
-        let term = leadership
-            .wait_for(|leader| leader.established)
-            .await
-            .ok()?
-            .term;
-        tokio::select! {
-            stopped = lead(manager) => return stopped,
-            _ = leadership.wait_for(|leader| !leader.established || leader.term != term) => {}
-        }
-    }
+    api.while_leading(lead).await;
 }
 
 /// Dropping it ends the receivers' tasks.
-async fn lead(manager: &ManagerHandle) -> Option<()> {
+async fn lead(control: Control) -> Option<()> {
+    let manager = control.manager();
     let (mut states, found) = (manager.watch(), watch::Sender::default());
     let mut tasks = BTreeMap::<_, AbortOnDropHandle<()>>::new();
     loop {
@@ -74,7 +53,7 @@ async fn lead(manager: &ManagerHandle) -> Option<()> {
                     Receiver::clone(receiver),
                     found.subscribe(),
                 );
-                AbortOnDropHandle::new(tokio::spawn(informing))
+                AbortOnDropHandle::new(tokio::spawn(observe("notification delivery", informing)))
             });
             (key, task)
         });
@@ -86,15 +65,18 @@ async fn lead(manager: &ManagerHandle) -> Option<()> {
                 .ok()?;
             continue;
         }
+        let round = Round::begin();
         let mut pause = PAUSE;
         if let Ok(usage) = manager.usage().await {
             let began = Instant::now();
             let search = move || problems::all(&state, usage.reports(), now());
-            if let Ok(problems) = tokio::task::spawn_blocking(search).await {
+            let search = || observe_now("notifications", search);
+            if let Ok(Ok(problems)) = tokio::task::spawn_blocking(search).await {
                 found.send_replace(Arc::new(problems));
             }
             pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE, LONGEST_PAUSE);
         }
+        drop(round);
         sleep(pause).await;
     }
 }
@@ -107,6 +89,7 @@ async fn inform(
 ) {
     let mut outbox = Outbox::resume(&receiver, now());
     while found.changed().await.is_ok() {
+        let _round = Round::begin();
         let problems = Arc::clone(&found.borrow_and_update());
         // A leader that has lost its quorum, and does not know that yet, stays silent.
         if let Some(message) = outbox.poll(&problems, now())

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use orch_core::objects::token::Scope;
 use orch_core::usage::Reports;
 use orchd_cluster::rpc::control::Control;
+use orchd_loops::observe;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -56,14 +57,14 @@ impl Feeds {
         running.unwrap_or_else(|| {
             let (views, view) = watch::channel(Arc::default());
             let (figures, traffic) = watch::channel(String::new());
-            let task = tokio::spawn(async move {
+            let task = tokio::spawn(observe("web UI feed", async move {
                 let (measured, usage) = watch::channel(Arc::default());
                 tokio::select! {
                     _ = follow(&manager, &recorded, &scope, usage, views) => {}
                     () = follow_usage(&manager, &recorded, &scope, measured) => {}
                     () = traffic::follow(manager.clone(), &scope, figures) => {}
                 }
-            });
+            }));
             let _task = AbortOnDropHandle::new(task);
             let feed = Arc::new(Feed {
                 view,

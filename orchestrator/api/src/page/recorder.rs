@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::Membership;
+use orchd_loops::round;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
@@ -90,7 +91,7 @@ async fn follow_usage(recorded: &Recorded, manager: &Control) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let usage = summary(&manager.usage().await);
+        let usage = summary(&round(manager.usage()).await);
         (recorded.curves).send_modify(|curves| Arc::make_mut(curves).add(usage));
     }
 }
@@ -113,7 +114,7 @@ async fn store(journal: Option<Arc<Journal>>, file: PathBuf) {
         Some(journal) => journal.save(&file),
         None => orchd_trust::durable::remove(&file),
     });
-    if let Ok(Err(error)) = writing.await {
+    if let Ok(Err(error)) = round(writing).await {
         tracing::warn!(%error, file = FILE, "cannot save the events of the web UI");
     }
 }

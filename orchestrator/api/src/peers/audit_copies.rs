@@ -15,6 +15,7 @@ use orch_core::ids::NodeId;
 use orch_core::objects::Level;
 use orch_core::store::State as Store;
 use orchd_cluster::rpc::control::Control;
+use orchd_loops::round;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -110,7 +111,7 @@ async fn follow_managers(api: &Api, manager: &Control, own: &NodeId) {
 async fn follow_peer(api: &Api, manager: &Control, own: &NodeId, peer: &NodeId) {
     let mut is_failing = false;
     loop {
-        let copied = copy_next(api, manager, own, peer).await;
+        let copied = round(copy_next(api, manager, own, peer)).await;
         if let Err(error) = &copied
             && !is_failing
         {

@@ -46,7 +46,7 @@ pub fn router(api: Api) -> Router {
 
 /// A panic fails its request with a response, and leaves the connection to the next one.
 async fn contain_panic(request: axum::extract::Request, next: Next) -> Response {
-    let response = orchd_node::panics::contain(next.run(request)).await;
+    let response = orchd_loops::panics::contain(next.run(request)).await;
     response.unwrap_or_else(|panicked| {
         ApiError::new(
             http::StatusCode::INTERNAL_SERVER_ERROR,

@@ -13,6 +13,7 @@ use orch_core::control::ControlError;
 use orch_core::lead::{Act, Lead, Moment};
 use orch_core::store::{self, Change, Entropy, Tx};
 use orch_core::time::Timestamp;
+use orchd_loops::{Round, observe};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -112,7 +113,7 @@ pub fn spawn(
     let task = tokio::spawn(async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = leader.run() => {}
+            () = observe("leader", leader.run()) => {}
         }
     });
     (handle, task)
@@ -222,6 +223,7 @@ impl Leader {
     }
 
     async fn carry_out(&mut self, lead: &mut Lead, act: Act) -> Result<(), ProposeError> {
+        let _round = Round::begin();
         match act {
             Act::Ask(nodes) => {
                 let (ask, answers) = (Arc::clone(&self.ask), self.answers.clone());
@@ -256,6 +258,7 @@ impl Leader {
 
     /// Runs `first` and whatever else is queued, as one entry.
     async fn write(&mut self, lead: &mut Lead, first: Write) -> Result<(), ProposeError> {
+        let _round = Round::begin();
         let mut working = lead.state().clone();
         let mut changes: Vec<Change> = Vec::new();
         let mut completions: Vec<Completion> = Vec::new();

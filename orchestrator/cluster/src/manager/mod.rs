@@ -12,6 +12,7 @@ pub mod hosts;
 mod leader;
 mod local;
 mod session;
+mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -117,6 +118,12 @@ impl ManagerHandle {
         if leadership.wait_for(|l| l.established).await.is_err() {
             tracing::debug!("the manager stopped before it led");
         }
+    }
+
+    /// Runs `work` once in each term that this manager leads, and drops it when the term ends.
+    /// Returns when the manager has stopped.
+    pub async fn while_leading<F: Future>(&self, work: impl FnMut() -> F) {
+        terms::while_leading(self.leadership(), work).await;
     }
 
     /// The leader's address for node-to-node calls.

@@ -9,6 +9,7 @@ use orch_core::consensus::{
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::cluster::RaftSettings;
 use orch_core::store::{Entropy, State};
+use orchd_loops::round;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -155,7 +156,7 @@ impl<T: Transport> Driver<T> {
     ) -> Result<(), RaftError> {
         let mut clock = Clock::start(tick, Instant::now());
         loop {
-            let is_busy = self.work(tick).await?;
+            let is_busy = round(self.work(tick)).await?;
             self.compact_when_due();
             let quiet = self.member.quiet_ticks();
             tokio::select! {

@@ -29,6 +29,7 @@ use std::time::Duration;
 use orch_core::consensus::{ConsensusError, Group, Leadership, MembershipChange};
 use orch_core::control::ControlError;
 use orch_core::store::{self, ApplyError, Change, DecodeError, State};
+use orchd_loops::observe;
 use orchd_trust::seal::{Seal, SealError};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -218,7 +219,7 @@ impl Raft {
         let (requests, queue) = mpsc::channel(driver::QUEUE);
         let (id, disk_reserve) = (storage.member()?, storage.disk_reserve.clone());
         let (driver, published) = driver::Driver::open(storage, transport)?;
-        let task = tokio::spawn(driver.run(tick, queue, stop));
+        let task = tokio::spawn(observe("Raft", driver.run(tick, queue, stop)));
         Ok((
             Self {
                 id,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orchd_link::connection::CONNECT_TIMEOUT;
+use orchd_loops::observe;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::{PkiError, tls};
 use tokio::net::{TcpListener, TcpStream};
@@ -67,7 +68,7 @@ pub(super) fn accept(
 ) -> (JoinHandle<()>, ReceiverStream<Accepted>) {
     let (out, accepted) = mpsc::channel(ACCEPTED);
     let mut places = Places::new();
-    let accepting = tokio::spawn(async move {
+    let accepting = async move {
         loop {
             let connection = tokio::select! {
                 () = stop.cancelled() => return,
@@ -110,7 +111,8 @@ pub(super) fn accept(
                 }
             });
         }
-    });
+    };
+    let accepting = tokio::spawn(observe("node connections", accepting));
     (accepting, ReceiverStream::new(accepted))
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use orch_core::consensus::{self, Input, Message, MessageType};
 use orch_proto::RaftPiece;
 use orch_proto::managers_client::ManagersClient;
+use orchd_loops::observe;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
 use tokio::sync::{mpsc, watch};
@@ -138,10 +139,12 @@ impl Carrier {
         (carrier, inbox)
     }
 
-    /// A stream to a manager. A new one if the manager's address has changed.
+    /// A stream to a manager. A new one if the manager's address has changed, or its task has
+    /// panicked.
     fn line(&mut self, id: u64, lane: Lane, address: SocketAddr) -> &mut PeerStream {
         let key = (id, lane);
-        if self.lines.get(&key).is_some_and(|l| l.address != address) {
+        let is_obsolete = |line: &PeerStream| line.address != address || line.queue.is_closed();
+        if self.lines.get(&key).is_some_and(is_obsolete) {
             self.lines.remove(&key);
         }
         let (myself, events, stop) = (&self.myself, &self.events.0, &self.stop);
@@ -155,7 +158,7 @@ impl Carrier {
             };
             let (events, stop) = (events.clone(), stop.clone());
             tokio::spawn(async move {
-                stop.run_until_cancelled(speaker.run(messages, events))
+                stop.run_until_cancelled(observe("Raft messages", speaker.run(messages, events)))
                     .await
             });
             PeerStream {

@@ -55,18 +55,22 @@ pub(super) struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Sessions end when `stop` is cancelled.
-    pub(super) fn new(manager: ManagerHandle, logs: Logs, stop: CancellationToken) -> Self {
+    /// Sessions end when `stop` is cancelled. The caller runs the publisher.
+    pub(super) fn new(
+        manager: ManagerHandle,
+        logs: Logs,
+        stop: CancellationToken,
+    ) -> (Self, Publisher) {
         let acknowledged = watch::Sender::default();
         let (publisher, source) = Publisher::new(manager.clone(), acknowledged.subscribe());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(publisher.run()));
-        Self {
+        let dispatcher = Self {
             manager,
             acknowledged,
             source,
             logs,
             stop,
-        }
+        };
+        (dispatcher, publisher)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use orch_proto::ca_server::CaServer;
 use orch_proto::dispatcher_server::DispatcherServer;
 use orch_proto::managers_server::ManagersServer;
+use orchd_loops::observe;
 use orchd_trust::pki::PkiError;
 use orchd_trust::pki::credentials::Credentials;
 use tokio::net::TcpListener;
@@ -56,10 +57,12 @@ pub(super) async fn serve_with(
 ) -> Result<(), PkiError> {
     let shown = credentials.clone();
     let identification = Identification::new(credentials)?;
-    let (accepting, incoming) =
+    let (mut accepting, incoming) =
         accept::accept(listener, identification, manager.clone(), stop.clone());
     let logs = Logs::default();
-    let dispatcher = Dispatcher::new(manager.clone(), logs.clone(), stop.clone());
+    let (dispatcher, publisher) = Dispatcher::new(manager.clone(), logs.clone(), stop.clone());
+    let publishing = observe("publication", publisher.run());
+    let publishing = tokio::spawn(stop.clone().run_until_cancelled_owned(publishing));
     let source = dispatcher.source();
     let dispatcher = DispatcherServer::new(dispatcher)
         .max_decoding_message_size(wire::MAX_MESSAGE)
@@ -91,9 +94,14 @@ pub(super) async fn serve_with(
             }
         }
         () = overdue => tracing::debug!("cannot end node-to-node calls in time"),
+        // After a panic in one of these, the caller restarts the manager.
+        Err(_) = publishing => {}
+        Err(_) = &mut accepting => {}
     }
     // Wait until the port is free: the caller may want to serve on it again at once.
-    if let Err(error) = accepting.await {
+    if !accepting.is_finished()
+        && let Err(error) = accepting.await
+    {
         tracing::error!(%error, "the node-to-node server stopped with an error");
     }
     Ok(())

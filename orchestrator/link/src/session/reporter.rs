@@ -6,6 +6,7 @@ use std::time::Duration;
 use orch_core::dispatch::TaskReport;
 use orch_core::ids::TaskId;
 use orch_core::objects::task::TaskStatus;
+use orchd_loops::round;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -42,7 +43,7 @@ impl Reporter {
                     status: status.clone(),
                 })
                 .collect();
-            match self.client.report_tasks(&batch).await {
+            match round(self.client.report_tasks(&batch)).await {
                 Ok(()) => {
                     waiting.clear();
                     pause = REPORT_BATCH;

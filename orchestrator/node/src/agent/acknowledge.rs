@@ -8,6 +8,7 @@ use std::time::Duration;
 use orch_core::dispatch::Acknowledgement;
 use orch_core::network::Vni;
 use orchd_link::ManagerClient;
+use orchd_loops::Round;
 
 use crate::netplane::{Applied, NetPlane, NetPlaneError};
 
@@ -23,6 +24,7 @@ pub async fn acknowledge(plane: NetPlane, client: ManagerClient) {
         let now = applied.borrow_and_update().clone();
         let mut again = false;
         if let Some(now) = now {
+            let _round = Round::begin();
             let said = look(&plane, &now).await;
             again = !now.draining.is_empty();
             if last_sent.as_ref() != Some(&said) {

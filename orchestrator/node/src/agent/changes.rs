@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use orchd_link::ManagerClient;
+use orchd_loops::Round;
 use tokio::sync::watch;
 
 use super::fitness::EngineInfo;
@@ -22,6 +23,7 @@ pub async fn watch(
         let Some(latest) = info.borrow_and_update().clone() else {
             continue;
         };
+        let _round = Round::begin();
         let description = super::describe_host(&options, node_address, latest).await;
         let send = async |description: &_| client.report_host(description).await;
         reported.send("this host", description, send).await;

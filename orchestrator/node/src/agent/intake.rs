@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orch_core::dispatch::Assignment;
 use orch_core::network::DesiredNetwork;
+use orchd_loops::Round;
 use tokio::sync::watch;
 
 use super::desired::Desired;
@@ -103,6 +104,7 @@ async fn follow_tasks(
         let Some(mut assignment) = incoming.borrow_and_update().clone() else {
             continue;
         };
+        let _round = Round::begin();
         let last = outgoing.borrow().clone();
         let last = last.as_deref();
         // After a slow save, `last` may be newer than the disk.

@@ -12,6 +12,7 @@ use orch_core::lease::Renewal;
 use orch_core::objects::lease::Lease;
 use orch_dataplane::lease_clock;
 use orchd_link::ManagerClient;
+use orchd_loops::round;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -48,7 +49,7 @@ impl Leases {
         while assignments.changed().await.is_ok() {
             let fences = (assignments.borrow_and_update().as_ref())
                 .map(|assignment| assignment.fences(&Renewal::default()));
-            if fences != known && self.enforce().await.is_ok() {
+            if fences != known && round(self.enforce()).await.is_ok() {
                 known = fences;
             }
         }
@@ -60,7 +61,7 @@ impl Leases {
             let held = self.held(assignments.borrow().as_ref());
             let mut pause = Duration::MAX;
             if let Some(length) = held.iter().map(|lease| lease.terms.after).min() {
-                let error = self.renew().await.err();
+                let error = round(self.renew()).await.err();
                 if let Some(error) = error.as_ref().filter(|_| !was_failing) {
                     tracing::warn!(%error, ?length, "cannot renew leases; tasks will go silent");
                 }

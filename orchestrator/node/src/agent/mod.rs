@@ -52,6 +52,7 @@ use orch_dataplane::{Config, EncryptionConfig};
 use orchd_link::ManagerClient;
 use orchd_link::call_back::CallBack;
 use orchd_link::session::NodeLink;
+use orchd_loops::Loops;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::seal::Seal;
 use orchd_trust::{disk, durable};
@@ -67,7 +68,6 @@ use self::saved::SavedAssignment;
 use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError};
 use crate::failed_logs::FailedLogs;
-use crate::loops::{self, Loops};
 use crate::netplane::NetPlane;
 use crate::options::Options;
 use crate::plugin::{self, Ledger};
@@ -101,8 +101,6 @@ pub struct AgentContext {
     pub details: watch::Sender<Option<usage::Details>>,
     /// Gets the managers' requests for connections to this node.
     pub call_backs: broadcast::Sender<CallBack>,
-    /// Gets the statuses of the loops while the agent runs.
-    pub loops: watch::Sender<loops::Statuses>,
     /// Seals the saved assignment and the keys for encrypted networks.
     pub seal: Seal,
     /// The node's current certificate. These keys change with it.
@@ -122,7 +120,7 @@ fn folder(options: &Options) -> PathBuf {
 /// essential loop ends.
 pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::Result<()> {
     let folder = create_folder(&context.options)?;
-    let mut loops = Loops::new(context.loops.clone());
+    let mut loops = Loops::vital();
     let plane = open_data_plane(&context, &mut loops).await?;
     serve_managers(&context, &plane, &mut loops);
     let leases = hold_leases(&context, &plane, &mut loops);
@@ -347,7 +345,7 @@ fn report_host(
         ports::Ports::new(assigned.clone(), client.clone()),
     );
     let handles = (assigned.clone(), fitness.info.clone(), client.clone());
-    loops.keep("usage", handles, |(assigned, info, client)| {
+    loops.keep(usage::LOOP, handles, |(assigned, info, client)| {
         usage::report(assigned, move || fitness::data_root(&info), client)
     });
     let handles = (Arc::clone(options), client.clone(), fitness.info);

@@ -10,10 +10,10 @@ use std::time::Duration;
 use orch_core::dispatch::Assignment;
 use orch_core::ids::NetworkId;
 use orch_core::objects::Network;
+use orchd_loops::{Loop, round, tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::engine::{Engine, EngineError, EngineNetwork};
-use crate::loops::Loop;
 use crate::plugin::Ledger;
 
 /// Pause before another attempt, when the engine did not answer or a network was in use.
@@ -84,15 +84,15 @@ impl Loop for Keeper {
             let pause = if in_step { LOOK_PAUSE } else { RETRY_PAUSE };
             tokio::select! {
                 Some(request) = self.queue.recv() => {
-                    let result = self.ensure(&request.network).await;
+                    let result = round(self.ensure(&request.network)).await;
                     // If this fails, the caller has gone and needs no answer.
                     drop(request.reply.send(result));
                 }
                 changed = self.assigned.changed() => match changed {
-                    Ok(()) => in_step = self.reconcile().await,
+                    Ok(()) => in_step = round(self.reconcile()).await,
                     Err(_) => return,
                 },
-                () = crate::tick::wait(pause) => in_step = self.reconcile().await,
+                () = tick::wait(pause) => in_step = round(self.reconcile()).await,
             }
         }
     }

@@ -12,11 +12,11 @@ use std::time::{Duration, SystemTime};
 use futures_util::StreamExt as _;
 use orch_core::agent::Container;
 use orch_core::ids::{NodeId, TaskId};
+use orchd_loops::{Loop, round};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::engine::{ContainerEvent, Engine, EngineError, Inspections, TaskContainer};
-use crate::loops::Loop;
 
 /// Pause before an engine that is away is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -136,16 +136,16 @@ impl Watcher {
             .container_events(&self.node, SystemTime::now())?;
         let interrupted = self.engine.interrupted_containers().await?;
         let mut inspections = Inspections::default();
-        self.list(&mut inspections, true).await?;
+        round(self.list(&mut inspections, true)).await?;
         if std::mem::replace(away, false) {
             tracing::info!("the container engine is back");
         }
         let mut again = tokio::time::interval_at(Instant::now() + self.look_again, self.look_again);
         loop {
             tokio::select! {
-                _ = again.tick() => self.list(&mut inspections, false).await?,
+                _ = again.tick() => round(self.list(&mut inspections, false)).await?,
                 event = events.next() => match event {
-                    Some(event) => self.report(event?, &mut inspections).await?,
+                    Some(event) => round(self.report(event?, &mut inspections)).await?,
                     None => return Err(self.hung_up().into()),
                 },
                 request = self.requests.recv() => match request {

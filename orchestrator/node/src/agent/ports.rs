@@ -8,10 +8,10 @@ use std::time::Duration;
 use orch_core::dispatch::Assignment;
 use orch_core::objects::node::TakenPort;
 use orchd_link::ManagerClient;
+use orchd_loops::{Periodic, tick};
 use tokio::sync::watch;
 
 use crate::listeners::{self, WantedPort};
-use crate::loops::Periodic;
 
 /// Pause between two checks. The kernel walks through all connections of a host to list the sockets
 /// that listen, which must not cost more when many ports are published one after the other.
@@ -56,7 +56,7 @@ impl Periodic for Ports {
                 Err(error) => tracing::debug!(%error, "taken ports are not reported yet"),
             }
         }
-        crate::tick::wait(PAUSE).await;
+        tick::wait(PAUSE).await;
     }
 
     async fn woken(&mut self) {

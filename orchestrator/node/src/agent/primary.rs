@@ -16,6 +16,7 @@ use orch_core::agent::{Container, ContainerState};
 use orch_core::ids::TaskId;
 use orch_core::objects::Task;
 use orch_core::objects::options::primary::{PrimaryAnswer, PrimaryCheck};
+use orchd_loops::{Round, keep};
 use tokio::net::TcpSocket;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
@@ -54,7 +55,10 @@ impl Probe {
         executor: &Executor,
         answers: &mpsc::Sender<(TaskId, PrimaryAnswer)>,
     ) -> Self {
-        let asking = target.clone().repeat(executor.clone(), answers.clone());
+        let handles = (target.clone(), executor.clone(), answers.clone());
+        let asking = keep("primary checks", handles, |(target, executor, answers)| {
+            target.repeat(executor, answers)
+        });
         let worker = tokio::spawn(asking).abort_handle();
         Self { target, worker }
     }
@@ -95,6 +99,7 @@ impl Target {
             if is_frozen() {
                 continue;
             }
+            let _round = Round::begin();
             let mut asking = pin!(self.ask(&executor.engine));
             for _ in 0..MAX_TIMEOUTS {
                 let result = timeout(TIMEOUT, &mut asking).await;

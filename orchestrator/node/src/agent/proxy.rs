@@ -8,6 +8,7 @@ use std::time::Duration;
 use orch_core::http::proxy::ProxyConfig;
 use orch_core::http::traefik::{self, Generations};
 use orch_dataplane::NameServer;
+use orchd_loops::round;
 use tokio::sync::watch;
 
 use super::files::Files;
@@ -32,7 +33,7 @@ pub async fn configure(
     loop {
         let wanted = content(&mut assigned, &mut applied);
         if let Some(wanted) = wanted.filter(|wanted| written.as_ref() != Some(wanted)) {
-            if let Err(error) = write(files.clone(), wanted.clone()).await {
+            if let Err(error) = round(write(files.clone(), wanted.clone())).await {
                 tracing::error!(%error, "cannot write the configuration of the HTTP proxy; will retry");
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;

@@ -6,8 +6,7 @@ use std::time::Duration;
 use orch_core::objects::HostRanges;
 use orchd_link::ManagerClient;
 use orchd_link::reported::Reported;
-
-use crate::loops::Periodic;
+use orchd_loops::Periodic;
 
 /// The loop that reports them.
 pub struct Ranges {

@@ -12,12 +12,12 @@ use futures_util::StreamExt as _;
 use orch_core::dispatch::Assignment;
 use orch_core::ids::NodeId;
 use orch_core::objects::Network;
+use orchd_loops::{Loop, long_round};
 use tokio::sync::watch;
 
 use super::executor::Executor;
 use super::networks::Networks;
 use crate::engine::{Engine, EngineError, SwarmContainer};
-use crate::loops::Loop;
 use crate::netplane::NetPlane;
 use crate::plugin::{self, Ledger};
 
@@ -106,7 +106,7 @@ impl Connector {
         let mut events = self.engine.swarm_events(SystemTime::now())?;
         let mut pause = LOOK_AGAIN;
         loop {
-            self.connect(&known, &on_engine, refused).await?;
+            long_round(self.connect(&known, &on_engine, refused)).await?;
             let is_other = |now: &Option<Arc<Assignment>>| copies(now.as_deref()) != known;
             tokio::select! {
                 event = events.next() => match event {

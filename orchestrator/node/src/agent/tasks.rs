@@ -16,6 +16,7 @@ use orch_core::objects::Task;
 use orch_core::objects::options::primary::PrimaryAnswer;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
 use orch_core::task_state::TaskState;
+use orchd_loops::{Loop, panics};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -29,8 +30,6 @@ use super::observer::{Look, Observation, Observer};
 use super::primary::Probe;
 use super::process;
 use crate::engine::EngineError;
-use crate::loops::Loop;
-use crate::panics;
 
 /// Pause before an action that did not succeed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use orch_content::{Blob, Digest, disk_space};
 use orch_core::agent::holdings::{Evidence, Holdings};
 use orch_core::dispatch::Assignment;
 use orch_core::objects::artifact::{AssignedArtifact, CopyState, Inventory, Redundancy, Standing};
+use orchd_loops::long_round;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -56,7 +57,7 @@ impl Artifacts {
                 .iter()
                 .filter(|(_, artifact)| artifact.is_held)
             {
-                match self.fetch_copy(id, &artifact.blobs).await {
+                match long_round(self.fetch_copy(id, &artifact.blobs)).await {
                     Ok(true) => self.changed.notify_one(),
                     Ok(false) => {}
                     Err(error)
@@ -138,7 +139,7 @@ impl Artifacts {
             }
             self.save_holdings(&holdings, &mut saved).await;
             let evidence = Evidence::new(&self.assignment(), &holdings, unused_images);
-            self.sweep(evidence, &loaded).await;
+            long_round(self.sweep(evidence, &loaded)).await;
             tokio::select! {
                 () = self.changed.notified() => {}
                 () = self.next_change(&assignment.artifacts) => {}

@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use orch_dataplane::{NameServer, Namespace};
+use orchd_loops::{observe, panics};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
@@ -38,7 +39,6 @@ use refusals::Refusals;
 
 use crate::challenge::{self, Assigned};
 use crate::netplane::{Asked, Asker, NetPlane, NetPlaneError};
-use crate::panics;
 use crate::plugin::Ledger;
 
 const PORT: u16 = 53;
@@ -104,8 +104,10 @@ async fn try_serve(
                 refusals: Arc::clone(&refusals),
                 address,
             };
-            serving.spawn(serve_tcp(tcp, names.clone(), clients.clone()));
-            serving.spawn(serve_udp(Arc::new(udp), names, questions.clone()));
+            let tcp = serve_tcp(tcp, names.clone(), clients.clone());
+            serving.spawn(observe("DNS over TCP", tcp));
+            let udp = serve_udp(Arc::new(udp), names, questions.clone());
+            serving.spawn(observe("DNS over UDP", udp));
         }
     }
     tracing::info!("serving DNS for containers");

@@ -42,7 +42,7 @@ pub enum EngineError {
     },
     /// orchd has failed, and not the engine.
     #[error(transparent)]
-    Panicked(#[from] crate::panics::Panicked),
+    Panicked(#[from] orchd_loops::panics::Panicked),
     /// This version of orchd does not understand the engine's answer.
     #[error("the container engine sent an unexpected response: {0}")]
     Answer(String),

@@ -28,6 +28,7 @@ use orch_dataplane::{
     Attachment, Barriers, Config, DataPlane, DnsHistory, Ejection, EncryptedTunnel, Error,
     FlowEvent, FlowTables, NameServer, Trial,
 };
+use orchd_loops::{observe, tick};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
@@ -137,7 +138,8 @@ impl NetPlane {
             ask_at: None,
         };
         let stop = CancellationToken::new();
-        let owning = stop.clone().run_until_cancelled_owned(owner.run());
+        let owning = observe("data plane", owner.run());
+        let owning = stop.clone().run_until_cancelled_owned(owning);
         thread::start(owning).map_err(|source| Error::Io {
             action: "start the data plane's thread".to_owned(),
             source,
@@ -352,7 +354,7 @@ struct Owner {
 
 /// Ticks with the daemon's other periodic work.
 fn every(period: Duration) -> Interval {
-    let mut interval = tokio::time::interval_at(crate::tick::next(period), period);
+    let mut interval = tokio::time::interval_at(tick::next(period), period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     interval
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_dataplane::{Error, FlowEvent};
+use orchd_loops::round;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -34,31 +35,31 @@ impl Owner {
             self.show_tunnel();
             tokio::select! {
                 request = self.requests.recv() => match request {
-                    Some(command) => self.carry_out(command).await,
+                    Some(command) => round(self.carry_out(command)).await,
                     None => return,
                 },
-                Ok(()) = self.wanted.changed() => self.apply().await,
+                Ok(()) = self.wanted.changed() => round(self.apply()).await,
                 () = self.plane.changed() => {
                     self.looks.notice(Instant::now());
                     if self.plane.take_uplink_change() {
                         self.looks.hurry(Instant::now());
                     }
-                    if let Err(error) = self.plane.welcome().await {
+                    if let Err(error) = round(self.plane.welcome()).await {
                         self.settled::<()>(Err(error));
                     }
                 }
                 () = until(self.looks.due()) => {
                     self.looks.start(Instant::now());
-                    self.refresh().await;
+                    round(self.refresh()).await;
                 }
                 () = until(self.plane.floating_due().map(Instant::from_std)) => {
                     if let Err(error) = self.plane.keep_floating() {
                         self.settled::<()>(Err(error));
                     }
                 }
-                _ = repair.tick() => self.repair().await,
+                _ = repair.tick() => round(self.repair()).await,
                 _ = inspection.tick() => inspection.reset_after(inspection::heal(&mut self.plane)),
-                () = until(self.spare_at) => self.prepare().await,
+                () = until(self.spare_at) => round(self.prepare()).await,
                 () = until(self.ask_at) => self.ask_hosts(),
                 silent = lost::silent(&mut self.asking) => self.give_up(silent),
             }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use orch_dataplane::{Error, FlowShares, Targets};
+use orchd_loops::observe_now;
 use tokio::task::spawn_blocking;
 
 use super::every;
@@ -29,7 +30,8 @@ async fn repeat(
     let mut period = every(period);
     let mut logged = None;
     loop {
-        let Ok((result, back)) = spawn_blocking(move || (work(), work)).await else {
+        let round = move || (observe_now("connection table", &mut work), work);
+        let Ok((Ok(result), back)) = spawn_blocking(round).await else {
             tracing::error!("cannot {action} any more");
             return;
         };

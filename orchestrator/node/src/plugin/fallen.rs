@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use orchd_loops::Periodic;
 use tokio::time::Instant;
 
 use super::ledger::Records;
 use super::{Node, PluginError};
 use crate::engine::{Engine, FallenContainer, Inspected};
-use crate::loops::Periodic;
 
 /// Pause between two looks at the engine's containers, and before a container's second attempt.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -43,6 +43,8 @@ impl Restarter {
 
 impl Periodic for Restarter {
     const PERIOD: Duration = PAUSE;
+    /// It may start every container of the host.
+    const IS_LONG: bool = true;
 
     async fn round(&mut self) {
         self.has_run = true;

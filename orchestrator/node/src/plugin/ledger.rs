@@ -13,6 +13,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use orch_core::ids::NetworkId;
 use orch_core::objects::Network;
+use orchd_loops::{Loop, Round, supervise};
 use orchd_trust::durable;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -279,7 +280,13 @@ impl Ledger {
         let (changes, requests) = mpsc::channel(QUEUE);
         let (publish, published) = watch::channel(ports::published(&records));
         let (keep, on_disk) = watch::channel(Arc::new(records));
-        tokio::spawn(own(path.to_owned(), requests, keep, publish));
+        let owner = Owner {
+            path: path.to_owned(),
+            requests,
+            keep,
+            publish,
+        };
+        tokio::spawn(supervise("attachment records", owner));
         Ok(Self {
             changes,
             on_disk,
@@ -316,45 +323,50 @@ impl Ledger {
 }
 
 /// Owns the records. Changes that come while the disk is busy are written together.
-async fn own(
+struct Owner {
     path: PathBuf,
-    mut requests: mpsc::Receiver<Change>,
+    requests: mpsc::Receiver<Change>,
     keep: watch::Sender<Arc<Records>>,
     publish: watch::Sender<Published>,
-) {
-    let mut changes = Vec::new();
-    while requests.recv_many(&mut changes, QUEUE).await > 0 {
-        let before = Arc::clone(&keep.borrow());
-        let mut records = Records::clone(&before);
-        let mut waiting = Vec::new();
-        for Change { make, saved } in changes.drain(..) {
-            make(&mut records);
-            waiting.push(saved);
-        }
-        let written = if records == *before {
-            Ok(())
-        } else {
-            save(&path, &records).await
-        };
-        if written.is_ok() {
-            let published = ports::published(&records);
-            keep.send_replace(Arc::new(records));
-            publish.send_if_modified(|known| {
-                let changed = *known != published;
-                *known = published;
-                changed
-            });
-        }
-        for saved in waiting {
-            let outcome = written
-                .as_ref()
-                .copied()
-                .map_err(|error| LedgerError::File {
-                    path: path.clone(),
-                    source: io::Error::new(error.kind(), error.to_string()),
+}
+
+impl Loop for Owner {
+    async fn run(&mut self) {
+        let mut changes = Vec::new();
+        while self.requests.recv_many(&mut changes, QUEUE).await > 0 {
+            let _round = Round::begin();
+            let before = Arc::clone(&self.keep.borrow());
+            let mut records = Records::clone(&before);
+            let mut waiting = Vec::new();
+            for Change { make, saved } in changes.drain(..) {
+                make(&mut records);
+                waiting.push(saved);
+            }
+            let written = if records == *before {
+                Ok(())
+            } else {
+                save(&self.path, &records).await
+            };
+            if written.is_ok() {
+                let published = ports::published(&records);
+                self.keep.send_replace(Arc::new(records));
+                self.publish.send_if_modified(|known| {
+                    let changed = *known != published;
+                    *known = published;
+                    changed
                 });
-            // If this fails, the caller has gone and needs no answer.
-            drop(saved.send(outcome));
+            }
+            for saved in waiting {
+                let outcome = written
+                    .as_ref()
+                    .copied()
+                    .map_err(|error| LedgerError::File {
+                        path: self.path.clone(),
+                        source: io::Error::new(error.kind(), error.to_string()),
+                    });
+                // If this fails, the caller has gone and needs no answer.
+                drop(saved.send(outcome));
+            }
         }
     }
 }

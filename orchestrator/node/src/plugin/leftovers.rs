@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_core::ids::NetworkId;
+use orchd_loops::round;
 
 use super::ledger::{LeaseState, Records};
 use super::{Node, PluginError};
@@ -40,7 +41,7 @@ pub async fn remove_leftovers(node: Arc<Node>, engine: Engine) {
         };
         // This look alone would miss a container that restarts in that moment.
         used.extend(now);
-        if let Err(error) = node.remove_unused(&suspects, &used).await {
+        if let Err(error) = round(node.remove_unused(&suspects, &used)).await {
             tracing::warn!(%error, "cannot remove the leftovers of ended containers");
         }
         patience = USUAL_PATIENCE;

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orchd_loops::Round;
+
 use super::Node;
 use super::ledger::{Lease, LeaseState, Records};
 use crate::engine::Engine;
@@ -45,6 +47,7 @@ async fn report_live_loans(node: &Node) -> bool {
 async fn give_back_released(node: &Node, engine: &Engine) -> bool {
     node.manager.connected_at_last().await;
     while engine.is_up().await {
+        let _round = Round::begin();
         let name = match node.ledger.change(Records::give_back).await {
             Ok(Some(name)) => name,
             Ok(None) => return true,

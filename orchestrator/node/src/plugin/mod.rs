@@ -28,6 +28,7 @@ use orch_core::dispatch::Assignment;
 use orch_core::ids::NetworkId;
 use orch_core::objects::Network;
 use orchd_link::ManagerClient;
+use orchd_loops::Loops;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -39,7 +40,6 @@ pub use ports::{Port, Published};
 pub use server::serve;
 
 use crate::engine::Engine;
-use crate::loops::Loops;
 use crate::netplane::NetPlane;
 use protocol::Call;
 

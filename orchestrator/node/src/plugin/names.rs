@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::StreamExt as _;
 use orch_dataplane::DataPlane;
 use orchd_link::RpcError;
+use orchd_loops::round;
 use tokio::sync::mpsc;
 
 use super::Node;
@@ -57,7 +58,7 @@ async fn follow(node: &Node, engine: &Engine) -> Result<(), Stop> {
                 },
                 (id, named) = inspections.next() => {
                     if let Some(named) = named {
-                        node.note(&id, &named).await;
+                        round(node.note(&id, &named)).await;
                         found.send(named).ok();
                     }
                 }

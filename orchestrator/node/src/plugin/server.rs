@@ -1,11 +1,17 @@
 //! The socket that the engine calls.
 
+use std::io;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
+
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use orchd_loops::keep;
 use orchd_standin::protocol::{CONTENT_TYPE, ENDPOINT_INFO, failure, fixed_answer};
+use tokio::net::UnixListener;
 
 use super::protocol::{self, Call, EndpointRef};
 use super::{Driver, PluginError};
@@ -16,17 +22,21 @@ use crate::sockets::Socket;
 pub async fn serve(driver: Driver, sockets: Vec<Socket>) {
     let app = Router::new().fallback(call).with_state(driver);
     let each = sockets.into_iter().map(|socket| {
-        let app = app.clone();
-        async move {
-            // Its file is removed when this ends.
-            let Socket { listener, file } = socket;
-            if let Err(error) = axum::serve(listener, app).await {
+        // Its file is removed when this ends.
+        let handles = (Arc::new(socket), app.clone());
+        keep("network driver", handles, |(socket, app)| async move {
+            if let Err(error) = accept(&socket, app).await {
                 tracing::error!(%error, "cannot serve the engine's network driver");
             }
-            drop(file);
-        }
+        })
     });
     futures_util::future::join_all(each).await;
+}
+
+/// Listens on a duplicate, so that the socket outlives a panic.
+async fn accept(socket: &Socket, app: Router) -> io::Result<()> {
+    let duplicate = socket.listener.as_fd().try_clone_to_owned()?;
+    axum::serve(UnixListener::from_std(duplicate.into())?, app).await
 }
 
 async fn call(State(driver): State<Driver>, uri: Uri, body: Bytes) -> Response {

@@ -18,13 +18,17 @@ use std::time::{Duration, Instant};
 use orch_core::dispatch::Assignment;
 use orch_core::ids::TaskId;
 use orch_core::objects::node::NodeDescription;
-use orch_core::usage::TaskDetails;
+use orch_core::usage::{NodeSample, TaskDetails};
 use orchd_link::ManagerClient;
+use orchd_loops::{Round, Statuses, observe_now, tick};
 use tokio::sync::watch;
 
+use crate::loop_faults;
 use host::Host;
 use sampler::Sampler;
 
+/// The name of the loop that runs [`report`].
+pub(crate) const LOOP: &str = "usage";
 const PROC: &str = "/proc";
 /// Time between two checks whether a sample is due.
 const TICK: Duration = Duration::from_secs(2);
@@ -41,21 +45,26 @@ pub(crate) async fn report(
     loop {
         // A new leader needs samples at once: it may have to replace the old one's tasks.
         let is_new_session = tokio::select! {
-            () = crate::tick::wait(TICK) => false,
+            () = tick::wait(TICK) => false,
             Ok(()) = connections.changed() => true,
         };
+        let _round = Round::begin();
         let (assignment, now) = (
             assigned.borrow().clone().unwrap_or_default(),
             Instant::now(),
         );
         if sampler.is_due(&assignment.tasks, now) && !(is_new_session && sample.is_some()) {
             let data_root = data_root();
-            let reading = tokio::task::spawn_blocking(move || {
+            let read = move || {
                 let sample = sampler.sample(&assignment.tasks, data_root.as_deref(), now);
                 (sampler, Some(sample))
-            });
-            let restart = |_| (Sampler::new(Path::new(PROC)), None);
-            (sampler, sample) = reading.await.unwrap_or_else(restart);
+            };
+            let reading = tokio::task::spawn_blocking(|| observe_now("usage sampler", read));
+            (sampler, sample) = match reading.await {
+                Ok(Ok(read)) => read,
+                // A sample without figures still reports the panic.
+                Ok(Err(_)) | Err(_) => (Sampler::new(Path::new(PROC)), Some(NodeSample::default())),
+            };
         } else if !is_new_session {
             continue;
         }
@@ -68,9 +77,24 @@ pub(crate) async fn report(
                     .and_modify(|task| task.add_details(&details));
             }
         }
+        sample.loop_faults = loop_faults::all(&orchd_loops::statuses());
         match client.report_usage(sample).await {
             Ok(needed) => needs_details = needed,
             Err(error) => tracing::debug!(%error, "cannot report this node's usage"),
+        }
+    }
+}
+
+/// Samples carry the faults of loops. This sends one without figures while [`report`] sends none.
+pub(crate) async fn report_own_failure(statuses: &Statuses, client: &ManagerClient) {
+    let own = statuses.get(LOOP);
+    if own.is_some_and(|own| own.hangs || own.failing_for.is_some()) {
+        let sample = NodeSample {
+            loop_faults: loop_faults::all(statuses),
+            ..NodeSample::default()
+        };
+        if let Err(error) = client.report_usage(&sample).await {
+            tracing::debug!(%error, "cannot report the faults of this node's loops");
         }
     }
 }

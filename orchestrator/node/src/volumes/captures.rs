@@ -14,6 +14,7 @@ use anyhow::Result;
 use orch_core::agent::capture::{Provenance, has_room};
 use orch_core::dispatch::Assignment;
 use orch_core::ids::CopyId;
+use orchd_loops::tick;
 use orchd_trust::durable;
 
 use super::scan::Baseline;
@@ -163,7 +164,7 @@ impl Volumes {
             (assignment.volumes.values()).any(|volume| volume.backups.plan.is_some())
         };
         loop {
-            crate::tick::wait(CHECK_INTERVAL).await;
+            tick::wait(CHECK_INTERVAL).await;
             let assignment = self.assignment();
             let is_idle = !has_schedule(&assignment);
             self.release_captures(move |name, capture| {

@@ -13,6 +13,7 @@ use orch_core::ids::CopyId;
 use orch_core::objects::Volume;
 use orch_core::objects::disk::{DiskCopy, DiskState, StagingSource};
 use orch_core::objects::operation::VolumeReport;
+use orchd_loops::long_round;
 use orchd_trust::durable;
 use tokio::time::timeout;
 
@@ -56,8 +57,10 @@ impl Volumes {
         loop {
             let assignment = self.assignment();
             let has_volumes = !assignment.volumes.is_empty();
-            let is_pending =
-                (has_work || has_volumes) && self.sweep_once(Space::Enough).await.unwrap_or(true);
+            let is_pending = (has_work || has_volumes)
+                && long_round(self.sweep_once(Space::Enough))
+                    .await
+                    .unwrap_or(true);
             has_work = is_pending || has_volumes;
             let interval = if is_pending { retry } else { SWEEP_INTERVAL };
             retry = match self.next_change(&assignment, interval).await || !is_pending {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use orch_core::agent::holder::volumes_to_hold;
 use orch_core::objects::Task;
+use orchd_loops::{round, tick};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
 
@@ -52,7 +53,7 @@ impl Volumes {
             let held = self.holding.held.borrow().clone();
             let wanted = volumes_to_hold(&self.assignment(), &held);
             if !is_known || !wanted.is_empty() || !held.is_empty() {
-                let error = self.update_holder().await.err();
+                let error = round(self.update_holder()).await.err();
                 is_known = error.is_none();
                 failures = if is_known {
                     0
@@ -70,7 +71,7 @@ impl Volumes {
             tokio::select! {
                 () = self.holding.created.notified() => {}
                 () = self.until(|next| volumes_to_hold(next, &held) != wanted) => {}
-                () = crate::tick::wait(CHECK_INTERVAL) => {}
+                () = tick::wait(CHECK_INTERVAL) => {}
             }
         }
     }

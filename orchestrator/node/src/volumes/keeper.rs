@@ -12,6 +12,7 @@ use orch_core::ids::CopyId;
 use orch_core::objects::Volume;
 use orch_core::objects::disk::DiskVolume;
 use orch_core::objects::operation::{CopyEvent, VolumeReport};
+use orchd_loops::{long_round, tick};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -38,8 +39,7 @@ impl Volumes {
         let mut checked = Records::new();
         loop {
             let assignment = self.assignment();
-            let interval = self
-                .check_all(&assignment, &mut checked)
+            let interval = long_round(self.check_all(&assignment, &mut checked))
                 .await
                 .unwrap_or_else(|error| {
                     tracing::debug!(%error, "volumes are not checked or reported yet");
@@ -55,7 +55,7 @@ impl Volumes {
     /// Returns whether a record has changed within `limit`.
     pub(super) async fn next_change(&self, known: &Assignment, limit: Duration) -> bool {
         let changed = self.until(|next| next.volumes != known.volumes);
-        tokio::time::timeout_at(crate::tick::next(limit), changed)
+        tokio::time::timeout_at(tick::next(limit), changed)
             .await
             .is_ok()
     }
@@ -172,13 +172,12 @@ impl Volumes {
             let owned = assignment.volumes.values();
             let owned = owned.filter(|of| of.is_present() && of.owner() == Some(&self.node));
             for volume in Vec::from_iter(owned.filter(|of| began >= due || of.size.is_none())) {
-                if let Err(error) = self.report_size(volume).await {
+                if let Err(error) = long_round(self.report_size(volume)).await {
                     tracing::debug!(volume = volume.name, %error, "its size is not reported yet");
                 }
             }
             if began >= due {
-                due =
-                    crate::tick::next(MEASURE_INTERVAL).max(began + began.elapsed() * MEASURE_DUTY);
+                due = tick::next(MEASURE_INTERVAL).max(began + began.elapsed() * MEASURE_DUTY);
             }
             self.next_change(&assignment, MEASURE_INTERVAL).await;
         }

@@ -62,6 +62,7 @@ use orch_core::dispatch::Assignment;
 use orch_core::ids::NodeId;
 use orch_core::lease::Renewal;
 use orchd_link::ManagerClient;
+use orchd_loops::Loops;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -75,7 +76,6 @@ pub use scan::disk_usage;
 
 use crate::engine::Engine;
 use crate::locks::Locks;
-use crate::loops::Loops;
 use crate::options::Options;
 
 /// This node's tracked volumes. Cheap to clone.

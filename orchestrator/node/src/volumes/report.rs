@@ -10,6 +10,7 @@ use orch_core::objects::disk::{DiskCopy, DiskState, DiskVolume, StagingSource};
 use orch_core::objects::options::files::FilesMode;
 use orch_core::objects::{HostVolumes, Task};
 use orch_core::time::Timestamp;
+use orchd_loops::round;
 use tokio::time::{Instant, timeout};
 
 use super::{Layout, Volumes, on_disk};
@@ -86,7 +87,7 @@ impl Volumes {
         let mut last_writes = LastWrites::new();
         loop {
             let (assignment, began) = (self.assignment(), Instant::now());
-            match describe_with_layouts(&self.engine).await {
+            match round(describe_with_layouts(&self.engine)).await {
                 Ok((mut volumes, layouts)) => {
                     last_writes.retain(|_, known| known.scanned_at.elapsed() < SCAN_LIFETIME);
                     add_ages(&mut volumes, &assignment, &layouts, &mut last_writes).await;

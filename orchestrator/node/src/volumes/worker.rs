@@ -15,13 +15,13 @@ use orch_core::ids::CopyId;
 use orch_core::objects::Operation;
 use orch_core::objects::operation::{OperationEvent, Phase, Progress, VolumeReport, Work};
 use orch_units::decimal_size;
+use orchd_loops::panics;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::copier::Copier;
 use super::layout::sync_file_system;
 use super::{Layout, Volumes, on_disk};
-use crate::panics;
 
 /// Bytes that a copy never takes, so that the Raft log and the engine on the same disk continue.
 const RESERVE: u64 = 256 << 20;

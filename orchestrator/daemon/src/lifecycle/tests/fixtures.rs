@@ -212,7 +212,6 @@ impl TestHost {
             plane: watch::Sender::new(None),
             volumes: watch::Sender::new(None),
             details: watch::Sender::new(None),
-            loops: watch::Sender::default(),
             call_backs: tokio::sync::broadcast::Sender::new(1),
             failures: failed,
         };

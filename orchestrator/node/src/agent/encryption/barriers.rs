@@ -11,6 +11,7 @@ use std::{fs, io};
 use anyhow::Context as _;
 use ipnet::IpNet;
 use orch_dataplane::{Barriers, DataPlane};
+use orchd_loops::round;
 use orchd_trust::durable;
 use tokio::sync::watch;
 
@@ -44,7 +45,9 @@ impl BarrierFile {
             if let Some(ranges) = known {
                 let file = self.clone();
                 let saving = tokio::task::spawn_blocking(move || file.save(&ranges));
-                let saved = saving.await.unwrap_or_else(|error| Err(error.into()));
+                let saved = round(saving)
+                    .await
+                    .unwrap_or_else(|error| Err(error.into()));
                 if let Some(error) = saved.as_ref().err().filter(|_| !has_failed) {
                     let file = self.0.display();
                     let message = "cannot save the ranges of encrypted networks; will retry";

@@ -18,11 +18,11 @@ use orch_dataplane::EncryptedTunnel;
 use orch_dataplane::wireguard::OwnKeys;
 use orchd_link::ManagerClient;
 use orchd_link::reported::Reported;
+use orchd_loops::{Loop, round};
 use orchd_trust::pki::credentials::Credentials;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::loops::Loop;
 use crate::netplane::{NetPlane, probe};
 use keys::{fresh_key, now};
 
@@ -64,8 +64,8 @@ impl Loop for Keeper {
         loop {
             let tunnel = Arc::clone(&tunnels.borrow_and_update());
             let stepped = match tunnel.is_used {
-                Some(true) => self.keep_up(&tunnel).await.map(Some),
-                Some(false) => self.rest(&tunnel).await.map(|()| None),
+                Some(true) => round(self.keep_up(&tunnel)).await.map(Some),
+                Some(false) => round(self.rest(&tunnel)).await.map(|()| None),
                 None => Ok(None),
             };
             let error = stepped.as_ref().err().map(|error| format!("{error:#}"));

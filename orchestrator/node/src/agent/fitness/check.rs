@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use orch_core::fitness::HostFault;
+use orchd_loops::{Round, tick};
 use tokio::sync::watch;
 
 /// The unit in which time is counted, and the pause after a failed probe.
@@ -74,6 +75,8 @@ impl Check {
         hanging: &str,
         probe: impl Future<Output = Result<(), String>>,
     ) -> bool {
+        // A probe that hangs is a fault of what it probes.
+        let _round = Round::begin_long();
         let mut probe = pin!(probe);
         loop {
             match tokio::time::timeout(STEP, &mut probe).await {
@@ -101,7 +104,7 @@ impl Check {
     /// Waits until the next probe is due.
     pub(super) async fn pause(&self) {
         match self.age.is_zero() {
-            true => crate::tick::wait(PERIOD).await,
+            true => tick::wait(PERIOD).await,
             false => tokio::time::sleep(STEP).await,
         }
     }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_core::objects::node::NodeDescription;
+use orchd_loops::tick;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -37,7 +38,7 @@ pub(super) async fn watch(
         {
             due = Instant::now();
         } else if due <= Instant::now() && describe.run(CAUSE, describing).await {
-            due = crate::tick::next(INFO_PERIOD);
+            due = tick::next(INFO_PERIOD);
         }
         ping.pause().await;
     }

@@ -16,12 +16,13 @@ use orch_core::fitness::FitnessReport;
 use orch_core::objects::node::StorageFault;
 use orchd_link::ManagerClient;
 use orchd_link::reported::Reported;
+use orchd_loops::{Loops, Periodic};
 use tokio::sync::watch;
 
 use crate::engine::Engine;
-use crate::loops::{self, Loops, Periodic};
 use crate::netplane::NetPlane;
 use crate::options::Options;
+use crate::{loop_faults, usage};
 use check::{Check, STEP};
 
 pub use check::Status;
@@ -61,7 +62,6 @@ pub(super) fn monitor(
     loops.repeat("host status", Summary { checks, worst });
     let report = Report {
         statuses: [host.clone(), own_address.subscribe(), tunnels.subscribe()],
-        loops: loops.statuses(),
         engine_disk: engine_disk.subscribe(),
         reported: client.reported(),
         client: client.clone(),
@@ -69,7 +69,6 @@ pub(super) fn monitor(
     };
     loops.repeat(REPORT_LOOP, report);
     let fallback = FallbackReport {
-        loops: loops.statuses(),
         client: client.clone(),
     };
     loops.repeat("fallback fitness report", fallback);
@@ -128,7 +127,6 @@ struct Report {
     /// Of the host, its address and its tunnels.
     statuses: [watch::Receiver<Status>; 3],
     engine_disk: watch::Receiver<Status>,
-    loops: watch::Receiver<loops::Statuses>,
     reported: Reported<FitnessReport>,
     client: ManagerClient,
     logged: Option<String>,
@@ -141,7 +139,7 @@ impl Periodic for Report {
         let statuses = self.statuses.each_ref();
         let [host, address, tunnels] = statuses.map(|status| status.borrow().clone());
         let storage = storage_fault(&host, &self.engine_disk.borrow());
-        let internal = loops::fault(&self.loops.borrow(), tokio::time::Instant::now());
+        let internal = loop_faults::host_fault(&orchd_loops::statuses());
         let host = host.or_worse(internal.map_or(Status::Passing, Status::Failing));
         let Some(report) = conclusion(host.or_worse(address), tunnels) else {
             return;
@@ -170,9 +168,8 @@ impl Periodic for Report {
     }
 }
 
-/// Tells the leader that [`Report`] keeps panicking, which that cannot do itself.
+/// Tells the leader that [`Report`] or the usage report fails, which they cannot do themselves.
 struct FallbackReport {
-    loops: watch::Receiver<loops::Statuses>,
     client: ManagerClient,
 }
 
@@ -180,9 +177,10 @@ impl Periodic for FallbackReport {
     const PERIOD: Duration = Duration::from_secs(10);
 
     async fn round(&mut self) {
-        let mut own = self.loops.borrow().clone();
+        let mut own = orchd_loops::statuses();
+        usage::report_own_failure(&own, &self.client).await;
         own.retain(|name, _| *name == REPORT_LOOP);
-        let Some(fault) = loops::fault(&own, tokio::time::Instant::now()) else {
+        let Some(fault) = loop_faults::host_fault(&own) else {
             return;
         };
         let report = FitnessReport {

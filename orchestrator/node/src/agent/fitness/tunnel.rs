@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use orchd_link::ManagerClient;
+use orchd_loops::round;
 use rand::seq::IteratorRandom as _;
 
 use super::check::Check;
@@ -30,7 +31,7 @@ pub(super) async fn watch(
         // Without a session the list of peers may be stale, and the leader probes this node itself.
         client.connected_at_last().await;
         // The pause overlaps the wait for answers, so that a failed probe takes one step in all.
-        let (reached, ()) = tokio::join!(peers.any_answers(&plane), tunnels.pause());
+        let (reached, ()) = tokio::join!(round(peers.any_answers(&plane)), tunnels.pause());
         let is_isolated = match reached {
             Ok(Some(reached)) => !reached,
             Ok(None) => continue,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use orch_core::objects::floating::{Claim, Obstacle};
 use orchd_link::ManagerClient;
+use orchd_loops::{keep, long_round};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -44,7 +45,10 @@ impl Hook {
         let (hook, ended) = (self.clone(), CancellationToken::new());
         let guard = ended.clone().drop_guard();
         tokio::spawn(async move {
-            ended.run_until_cancelled(hook.repeat(address, epoch)).await;
+            let repeating = keep("address hooks", hook.clone(), move |hook| async move {
+                hook.repeat(address, epoch).await
+            });
+            ended.run_until_cancelled(repeating).await;
             tokio::time::sleep(LONGEST_PAUSE).await;
             hook.outcomes.send_if_modified(|all| {
                 let claim = all.get(&address).and_then(|outcome| outcome.claim.as_ref());
@@ -59,7 +63,7 @@ impl Hook {
         loop {
             self.client.connected_at_last().await;
             let arguments = ["acquire", &address.to_string()];
-            let result = crate::hook::run(&self.path, &arguments, self.timeout).await;
+            let result = long_round(crate::hook::run(&self.path, &arguments, self.timeout)).await;
             if let Err(error) = &result {
                 tracing::warn!(%address, error, "the address hook has failed");
             }

@@ -12,6 +12,7 @@ use orch_core::dispatch::Assignment;
 use orch_core::network::Announce;
 use orch_core::objects::floating::{AddressReports, Obstacle};
 use orchd_link::ManagerClient;
+use orchd_loops::round;
 use tokio::sync::watch;
 
 use crate::netplane::NetPlane;
@@ -52,7 +53,7 @@ async fn follow_session(plane: &NetPlane, client: &ManagerClient) {
             plane.set_session(has_session);
             Ok(())
         });
-        if sent.await.is_err() || connections.changed().await.is_err() {
+        if round(sent).await.is_err() || connections.changed().await.is_err() {
             return;
         }
     }
@@ -75,7 +76,7 @@ async fn report(plane: &NetPlane, client: &ManagerClient, outcomes: &Outcomes, h
             }
         }
         if known.as_ref() != Some(&reports) {
-            let sent = client.report_addresses(&reports).await;
+            let sent = round(client.report_addresses(&reports)).await;
             known = sent.is_ok().then_some(reports);
         }
         tokio::select! {

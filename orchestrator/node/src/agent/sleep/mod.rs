@@ -12,10 +12,10 @@ use orch_core::dispatch::Assignment;
 use orch_core::ids::NodeId;
 use orch_core::sleep::ActivityReport;
 use orchd_link::ManagerClient;
+use orchd_loops::{Loops, round};
 use tokio::sync::watch;
 
 use crate::engine::Engine;
-use crate::loops::Loops;
 use crate::netplane::NetPlane;
 
 /// The pause before a report is repeated that has failed, or that a new leader would need at once.
@@ -68,7 +68,7 @@ async fn report(
         let mut report = connected.borrow_and_update().clone();
         report.extend(waiting.borrow_and_update().clone());
         repeats = report.values().any(|activity| activity.is_holding);
-        if let Err(error) = client.report_activity(&report).await {
+        if let Err(error) = round(client.report_activity(&report)).await {
             tracing::debug!(%error, "the clients of sleeping stacks are not reported yet");
             repeats = true;
         }

@@ -10,10 +10,10 @@ use orch_core::network::{SleepGate, SleepPhase};
 use orch_core::objects::sleep::Client;
 use orch_core::objects::task::TaskOwner;
 use orch_core::sleep::{self, Activity, ActivityReport, REPORT_PERIOD};
+use orchd_loops::{Loop, round};
 use tokio::sync::watch;
 
 use crate::engine::Engine;
-use crate::loops::Loop;
 use crate::netplane::{Applied, NetPlane};
 
 /// The time for a packet that was let through before a closing to get its flow.
@@ -36,7 +36,7 @@ impl Loop for Survey {
             if !network.sleep.is_empty() {
                 tokio::time::sleep(IN_FLIGHT).await;
                 let since = std::mem::replace(&mut last, Instant::now());
-                match self.survey(&network, since).await {
+                match round(self.survey(&network, since)).await {
                     Ok(report) => drop(self.report.send_replace(report)),
                     Err(error) => tracing::warn!(%error, "cannot tell whether stacks are idle"),
                 }

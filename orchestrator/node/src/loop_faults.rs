@@ -1,0 +1,24 @@
+//! What the leader learns of this daemon's background loops.
+
+use orch_core::fitness::HostFault;
+use orch_core::usage::LoopFault;
+use orchd_loops::Statuses;
+
+/// The fault of a node on which a loop of the agent keeps panicking.
+pub(crate) fn host_fault(statuses: &Statuses) -> Option<HostFault> {
+    let mut vital = statuses.iter().filter(|(_, status)| status.is_vital);
+    vital.find_map(|(name, status)| {
+        let age = status.failing_for?;
+        let cause = format!("internal error: the loop \"{name}\" keeps failing");
+        Some(HostFault { cause, age })
+    })
+}
+
+/// The loops that hang or have panicked.
+pub(crate) fn all(statuses: &Statuses) -> Vec<LoopFault> {
+    let faulty = statuses.iter().filter(|(_, status)| !status.is_healthy());
+    Vec::from_iter(faulty.map(|(name, status)| LoopFault {
+        name: (*name).to_owned(),
+        hangs: status.hangs,
+    }))
+}
