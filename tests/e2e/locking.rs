@@ -233,12 +233,35 @@ fn restarted_managers_of_a_locked_swarm_wait_for_its_unlock_key() -> Result<()> 
     })
 }
 
+/// Waits until `why` names the broken loops of all nodes, and `doctor` those of `host`.
+fn await_loop_problems(stage: &Stage, host: Host) -> Result<()> {
+    let problems = [
+        "Node n1 has an internal error",
+        "the loop \"certificates\" has panicked",
+        "the loop \"swarm backups\" has panicked",
+        "the loop \"usage\" hangs",
+        "the loop \"DNS\" has panicked",
+        "the loop \"fitness report\" has panicked",
+    ];
+    stage.orchctl_until(host, "why", "the loops are problems", |shown| {
+        contains(shown, &problems)
+    })?;
+    let failures = [
+        "keep failing: autolock, certificates, notifications, swarm backups",
+        "these loops hang: usage",
+    ];
+    stage.orchctl_until(host, "doctor", "doctor names the loops", |shown| {
+        contains(shown, &failures)
+    })?;
+    Ok(())
+}
+
 #[test]
 fn repeating_panic_makes_locked_managers_unfit_and_costs_neither_quorum_nor_tasks() -> Result<()> {
     in_lab(three_managers(), |stage| {
         lab::expect_error("ORCHD_BROKEN_LOOP names this loop")?;
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
-        let [n1, ..] = all;
+        let [n1, n2, n3] = all;
         let web = "service create --detach --name web --replicas 3 busybox:1.35 sleep 1000000";
         stage.orchctl(n1, web)?;
         let before = stage.running("web", 3)?;
@@ -260,9 +283,14 @@ fn repeating_panic_makes_locked_managers_unfit_and_costs_neither_quorum_nor_task
             })
         };
 
-        for (host, name) in all.into_iter().zip(["DNS", "DNS", "fitness report"]) {
-            restart_with(host, &[format!("ORCHD_BROKEN_LOOP={name}")])?;
-        }
+        // Only a loop of the agent makes its node unfit.
+        let broken = "ORCHD_BROKEN_LOOP=autolock,certificates,notifications,swarm backups";
+        restart_with(n1, &[broken.to_owned(), "ORCHD_HUNG_LOOP=usage".to_owned()])?;
+        restart_with(n2, &["ORCHD_BROKEN_LOOP=DNS".to_owned()])?;
+        restart_with(n3, &["ORCHD_BROKEN_LOOP=fitness report".to_owned()])?;
+        await_loop_problems(stage, n1)?;
+        await_unfit(2)?;
+        restart_with(n1, &["ORCHD_BROKEN_LOOP=DNS".to_owned()])?;
         await_unfit(3)?;
         let doctor = stage.refused(n1, "doctor")?;
         stage.says("doctor names it", &doctor, &["keep failing: DNS"])?;
@@ -281,7 +309,12 @@ fn repeating_panic_makes_locked_managers_unfit_and_costs_neither_quorum_nor_task
         ensure!(after.iter().all(is_kept), "tasks were replaced: {after:?}");
 
         restart_with(n1, &[])?;
-        await_unfit(2).map(drop)
+        await_unfit(2)?;
+        stage.orchctl_until(n1, "why", "the problem of n1 has ended", |problems| {
+            ensure!(!problems.contains("Node n1"), "{problems}");
+            contains(problems, &["Node n2 has an internal error"])
+        })?;
+        Ok(())
     })
 }
 

@@ -22,6 +22,22 @@ tests:
               description: Run `systemctl status docker` and `orchctl doctor` on that host.
       - {alertname: OrchdEngineDown, eval_time: 4m, exp_alerts: []}
 
+  - name: loop is failing from its first fault until it has recovered
+    interval: 1m
+    input_series:
+      - series: 'orchd_loop_healthy{job="orchd", instance="n1", loop="certificates"}'
+        values: 1 1 0 1 1 1
+    alert_rule_test:
+      - {alertname: OrchdLoopFailing, eval_time: 1m, exp_alerts: []}
+      - alertname: OrchdLoopFailing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: orchd, instance: n1, loop: certificates, severity: warning}
+            exp_annotations:
+              summary: The loop "certificates" of orchd on n1 panics or hangs.
+              description: Run `orchctl doctor` on that host.
+      - {alertname: OrchdLoopFailing, eval_time: 5m, exp_alerts: []}
+
   - name: host is not active, whatever its other states are
     interval: 1m
     input_series:

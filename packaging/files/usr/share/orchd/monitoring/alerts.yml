@@ -314,6 +314,13 @@ groups:
           summary: Docker Engine on {{ $labels.instance }} is not responding.
           description: Run `systemctl status docker` and `orchctl doctor` on that host.
 
+      - alert: OrchdLoopFailing
+        expr: min_over_time(orchd_loop_healthy[2m]) == 0
+        labels: {severity: warning}
+        annotations:
+          summary: The loop "{{ $labels.loop }}" of orchd on {{ $labels.instance }} panics or hangs.
+          description: Run `orchctl doctor` on that host.
+
       - alert: OrchdHostNotActive
         expr: max without (state) (orchd_membership{state="active"}) == 0
         for: 5m
