@@ -18,6 +18,8 @@ const WITH_PROPERTIES: [&str; 4] = [
 ];
 /// The property tests get one part in this many of the time, and the simulator the rest.
 const PROPERTY_SHARE: u64 = 4;
+/// From this many seeds on, the simulator fails if one of its checks has never applied.
+const LEAST_SEEDS: &str = "300";
 
 /// Fails at the first violation. The output names its seed.
 pub fn run(programs: &[Program], minutes: u64) -> Result<()> {
@@ -35,6 +37,7 @@ pub fn run(programs: &[Program], minutes: u64) -> Result<()> {
         let (name, seed) = (&program.name, fresh_seed().to_string());
         println!("== {name} with PROPTEST_RNG_SEED={seed}");
         let cmd = program.cmd(None).env("PROPTEST_RNG_SEED", &seed);
+        let cmd = cmd.env("ORCH_HISTORIES", "48");
         let cmd = cmd.arg("--quiet").limit(secs(3600));
         let status = cmd.follow(|line| println!("{line}"))?;
         ensure!(status == 0, "{name} fails with PROPTEST_RNG_SEED={seed}");
@@ -47,9 +50,10 @@ pub fn run(programs: &[Program], minutes: u64) -> Result<()> {
     println!("== the simulator, from seed {seed} on");
     let cmd = simulator.cmd(None).words("--nocapture clusters");
     let cmd = cmd.env("ORCH_SIM_SEED", seed.to_string());
+    let cmd = cmd.env("ORCH_SIM_SEEDS", LEAST_SEEDS);
     let cmd = cmd.env("ORCH_SIM_MINUTES", left.to_string());
     let status = cmd
-        .limit(secs(left * 60 + 600))
+        .limit(secs(left * 60 + 1800))
         .follow(|line| println!("{line}"))?;
     ensure!(status == 0, "a simulated cluster failed");
     Ok(())

@@ -38,8 +38,13 @@ fn busy() -> Bench {
     bench
 }
 
+/// Each case resumes dozens of sessions, so only `cargo xtask test search` asks for more.
+fn cases() -> u32 {
+    std::env::var("ORCH_HISTORIES").map_or(16, |number| number.parse().unwrap())
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
     /// Each history begins at the same backup, so versions and IDs repeat with other content.
     #[test]
