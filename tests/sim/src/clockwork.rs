@@ -9,7 +9,7 @@ use orch_core::store::State;
 use orch_core::time::Timestamp;
 
 use super::user::options::PERIOD;
-use super::{Violation, ensure, memory};
+use super::{Check, Violation, ensure, memory};
 
 /// Largest allowed number of moves of a service's tasks in one rebalancing. A service has up to
 /// five tasks, and faults may crowd them on few nodes again meanwhile.
@@ -45,7 +45,11 @@ impl Clockwork {
             }
         }
         let moves = after.services().filter_map(|s| moving(s)).count();
-        ensure!(moves <= 1, "{moves} moves are under way");
+        ensure!(
+            Check::OneMoveAtATime.given(moves > 0),
+            moves <= 1,
+            "{moves} moves are under way"
+        );
         Ok(())
     }
 
@@ -64,7 +68,11 @@ impl Clockwork {
         }
         let start = |service: &Service| Some(service.job.as_ref()?.started_at);
         if let Some(at) = start(new).filter(|at| old.and_then(start) != Some(*at)) {
-            ensure!(time(at) > *last, "a past time gets a run: {new:#?}");
+            ensure!(
+                Check::RunStartsOnce,
+                time(at) > *last,
+                "a past time gets a run: {new:#?}"
+            );
             *last = time(at);
         }
         Ok(())
@@ -79,6 +87,7 @@ impl Clockwork {
             let moves = self.moves.entry(new.id.clone()).or_default();
             *moves += 1;
             ensure!(
+                Check::MovesAreBounded,
                 *moves <= MOST_MOVES,
                 "a rebalancing makes {moves} moves: {new:#?}"
             );

@@ -15,7 +15,7 @@ use orch_core::store::State;
 use orch_core::task_state::{DesiredState, TaskState};
 
 use super::drains::{node_of, slot_of};
-use super::{Violation, ensure, placement, user};
+use super::{Check, Excuse, Violation, ensure, placement, user};
 
 /// Swarm's time from the loss of a node to the start of replacements.
 const SWARM_FAILOVER: Duration = Duration::from_secs(20);
@@ -35,7 +35,12 @@ fn has_volume(task: &Task) -> bool {
 
 /// `world::storage` checks these.
 pub(super) fn is_tracked(task: &Task) -> bool {
-    !user::volumes::of(task).is_empty()
+    // Rendering a name is slow, so the template is tested first.
+    let mounts = task.spec.container.mounts.iter();
+    mounts
+        .filter_map(|mount| mount.local_volume())
+        .any(user::volumes::is_tracked)
+        && !user::volumes::of(task).is_empty()
 }
 
 fn replica_with_volume(task: &Task) -> Option<(String, u64)> {
@@ -56,6 +61,8 @@ impl Data {
                 self.task_stays_with_its_data(before, after, task)?;
             }
             match change.old {
+                // The entry that raises the level has decided by the old rules.
+                Some(_) if before.level() < Level::FOURTH => {}
                 Some(old) => lost_task_stops_only_for_a_replacement(after, old, task)?,
                 None => stateful_task_outlasts_a_short_outage(after, task)?,
             }
@@ -109,7 +116,7 @@ impl Data {
         task: &Task,
     ) -> Result<(), Violation> {
         let home = replica_with_volume(task).and_then(|replica| self.last_used.get(&replica));
-        let Some(home) = home.filter(|home| task.node.as_ref() != Some(home)) else {
+        let Some(home) = home else {
             return Ok(());
         };
         let could_run = [before, after].into_iter().all(|state| {
@@ -126,7 +133,10 @@ impl Data {
                 && before.task(&other.id).is_some_and(|old| old.is_wanted())
         });
         ensure!(
-            !could_run || has_just_run_elsewhere,
+            Check::TaskStaysWithData,
+            task.node.as_ref() == Some(home)
+                || Excuse::HomeCannotRun.given(!could_run)
+                || Excuse::JustRanElsewhere.given(has_just_run_elsewhere),
             "a task leaves its data on {home}: {task:#?}"
         );
         Ok(())
@@ -139,19 +149,17 @@ impl Data {
         new: &TaskId,
         running: impl Iterator<Item = &'a TaskId>,
     ) -> Result<(), Violation> {
-        let strict = |id: &TaskId| {
-            state
-                .task(id)
-                .filter(|task| !self.may_overlap.contains(id) && node_of(state, task).is_some())
-        };
-        let Some(new) = strict(new) else {
+        let is_strict =
+            |task: &Task| !self.may_overlap.contains(&task.id) && node_of(state, task).is_some();
+        let Some(new) = state.task(new) else {
             return Ok(());
         };
-        for old in running.filter_map(strict) {
-            let is_beside =
-                old.id != new.id && (old.service(), old.slot()) == (new.service(), new.slot());
+        let running = BTreeSet::from_iter(running);
+        for old in slot_of(state, new).filter(|old| old.id != new.id) {
             ensure!(
-                !is_beside,
+                Check::PredecessorExited,
+                !running.contains(&old.id)
+                    || Excuse::MayOverlap.given(!is_strict(old) || !is_strict(new)),
                 "a task starts while its predecessor runs: {new:#?} {old:#?}"
             );
         }
@@ -190,6 +198,7 @@ fn stateful_task_outlasts_a_short_outage(state: &State, new: &Task) -> Result<()
         let outage = node_of(state, old).and_then(|node| node.outage);
         let waited = outage.map(|outage| new.meta.created_at.since(outage.since));
         ensure!(
+            Check::OutlastsShortOutage,
             waited >= Some(SWARM_FAILOVER),
             "a task with data is replaced after {waited:?}: {old:#?}"
         );
@@ -210,13 +219,24 @@ fn lost_task_stops_only_for_a_replacement(
     let has_fault = node_of(state, task).is_some_and(|node| {
         node.spec.availability != Availability::Drain && (!node.may_serve() || node.unfit.is_some())
     });
-    if is_stopped && has_fault && task.status == old.status && state.level() >= Level::FOURTH {
+    if is_stopped && has_fault && task.status == old.status {
         let mut others = slot_of(state, task);
         let is_replaced = others.any(|new| {
             new.id != task.id && new.occupies_node() && new.status.state >= TaskState::Ready
         });
+        let service = task.service().and_then(|id| state.service(id));
+        let is_asleep = service.is_some_and(|service| state.sleep_phase(service).is_stopped());
+        let is_recovered = |name: &String| {
+            state.volume(name).is_some_and(|volume| {
+                let is_elsewhere = volume.loss.is_some() && volume.owner() != task.node.as_ref();
+                is_elsewhere || (volume.revocation().is_some() && volume.operation.is_some())
+            })
+        };
         ensure!(
-            is_replaced,
+            Check::StopsOnlyForReplacement,
+            is_replaced
+                || Excuse::Asleep.given(is_asleep)
+                || Excuse::Recovered.given(user::volumes::of(task).iter().any(is_recovered)),
             "a task is stopped without a replacement: {task:#?}"
         );
     }
@@ -231,7 +251,8 @@ fn switches_are_shown(before: &State, after: &State) -> Result<(), Violation> {
         {
             let is_left = old.current != new.current && after.node(&old.current.node).is_some();
             ensure!(
-                !is_left || new.left_behind().any(|copy| *copy == old.current),
+                Check::CopySwitchIsShown.given(is_left),
+                new.left_behind().any(|copy| *copy == old.current),
                 "a copy is left silently: {old:#?} {new:#?}"
             );
         }

@@ -10,6 +10,8 @@ use orch_core::consensus::{
 };
 use orch_core::planted::{self, Fault};
 
+use super::{Check, Violation, ensure};
+
 /// A disk, shared by the manager's process and the simulated world.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk(Rc<RefCell<Content>>);
@@ -56,6 +58,20 @@ impl Disk {
         let disk = Self::default();
         disk.0.borrow_mut().snapshot.data = state.into();
         disk
+    }
+
+    /// Checks what raft requires of the disk from which it starts.
+    pub(super) fn check(&self) -> Result<(), Violation> {
+        let (commit, last) = (
+            self.0.borrow().hard_state.commit,
+            self.last_index().unwrap_or_default(),
+        );
+        ensure!(
+            Check::CommittedIsOnDisk,
+            commit <= last,
+            "entry {commit} is committed, but the log ends at {last}"
+        );
+        Ok(())
     }
 
     /// The newest snapshot.

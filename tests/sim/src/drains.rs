@@ -12,7 +12,7 @@ use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::State;
 use orch_core::task_state::DesiredState;
 
-use super::{Violation, clockwork, ensure};
+use super::{Check, Excuse, Violation, clockwork, ensure};
 
 /// Checks the running tasks that an entry stops only because their node is drained. Either a
 /// replacement already serves clients, or the node's drain order is stop-first and the number of
@@ -42,17 +42,22 @@ pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Viola
         let mut others = slot_of(before, task).chain(slot_of(after, task));
         let is_taken_over =
             others.any(|new| new.id != task.id && new.is_wanted() && new.takeover.is_some());
-        if replaced || is_taken_over || !is_up_to_date(service, task) {
+        if !replaced
+            && Excuse::NotStoppedByDrain.given(is_taken_over || !is_up_to_date(service, task))
+        {
+            continue;
+        }
+        if Excuse::Asleep.given(!replaced && after.sleep_phase(service).is_stopped()) {
             continue;
         }
         let options = node.spec.options();
         ensure!(
-            options.drain_order == DrainOrder::StopFirst
-                || task.runs_once
-                || super::data::is_tracked(task),
+            Check::DrainOrder.given(options.drain_order == DrainOrder::StartFirst),
+            replaced
+                || Excuse::MustStopFirst.given(task.runs_once || super::data::is_tracked(task)),
             "stops before its replacement runs: {task:#?}"
         );
-        let Some(most) = options.max_unavailable else {
+        let (false, Some(most)) = (replaced, options.max_unavailable) else {
             continue;
         };
         // The same entry may go on to stop tasks on a node with a higher limit.
@@ -67,6 +72,7 @@ pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Viola
         }
         let missing = missing.len();
         ensure!(
+            Check::DrainPace,
             missing <= most,
             "{missing} tasks of its service are missing when this one stops: {task:#?}"
         );

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use orch_core::consensus::{Batch, Message};
+use orch_core::consensus::{Batch, MembershipChange, Message};
 use orch_core::ids::NodeId;
 
 use super::intent::{Intent, Outcome};
@@ -32,9 +32,8 @@ pub(super) enum Effect {
     Leads(u64),
     /// A change of the raft group's voters took effect on this manager.
     Members,
-    /// The manager proposes a change of the raft group's members. These are the voters that the
-    /// group has if the change is committed.
-    Reshapes(BTreeSet<u64>),
+    /// The manager proposes a membership change. The set has the voters before it.
+    Reshapes(BTreeSet<u64>, MembershipChange),
     /// The manager does not lead any more, so its sessions with hosts end.
     Follows,
     /// The read with this tag can be answered from the current state.

@@ -23,7 +23,7 @@ use super::drains::slot_of;
 use super::host::Host;
 use super::ledger::Ledger;
 use super::manager::Manager;
-use super::{Violation, data, ensure, floating, placement, release, user};
+use super::{Check, Excuse, Violation, data, ensure, floating, placement, release, user};
 
 /// A service's tasks by slot, without those that are to be removed.
 type Slots<'a> = BTreeMap<SlotId, Vec<&'a Task>>;
@@ -36,9 +36,15 @@ pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Vio
     for host in hosts.iter().filter(|h| !h.gone) {
         let node = state.node(&host.id).map(|n| n.status.state);
         let is_unfit = state.node(&host.id).is_some_and(|n| n.unfit.is_some());
-        ensure!(!(host.linked && is_unfit), "{} stays unfit", host.id);
+        ensure!(
+            Check::NodeStatus,
+            !(host.linked && is_unfit),
+            "{} stays unfit",
+            host.id
+        );
         let ready = node == Some(NodeState::Ready);
         ensure!(
+            Check::NodeStatus,
             ready == host.linked,
             "{} is {node:?}, linked: {}",
             host.id,
@@ -50,28 +56,34 @@ pub(super) fn all_runs_as_asked(state: &State, hosts: &[Host]) -> Result<(), Vio
         .filter(|t| t.desired > DesiredState::Running && !is_on_lost_node(state, t))
     {
         ensure!(
+            Check::TasksStop,
             task.status.state.is_terminal(),
             "a task does not stop: {task:#?}"
         );
         ensure!(
+            Check::TasksStop,
             task.desired != DesiredState::Remove,
             "a task does not vanish: {task:#?}"
         );
     }
     for service in state.services() {
-        if !serves_until_a_job_ends(state, service) {
+        // `shop::sleep` checks the others.
+        if !state.sleep_phase(service).is_stopped() {
             service_is_at_rest(state, service)?;
         }
         let balance = service.balance.as_ref();
         ensure!(
+            Check::RebalancingEnds.given(balance.is_some()),
             balance.is_none_or(|balance| !balance.is_asked && balance.moving.is_none()),
             "a rebalancing does not end: {service:#?}"
         );
     }
-    if let Some(operation) = state.operations().find(|of| !waits_for_job(state, of)) {
-        return Err(Violation(format!(
+    for operation in state.operations() {
+        ensure!(
+            Check::OperationsEnd,
+            Excuse::WaitsForJob.given(waits_for_job(state, operation)),
             "an operation does not end: {operation:#?}"
-        )));
+        );
     }
     floating::each_has_one_holder(state, hosts)?;
     engines_run_what_the_store_says(state, hosts)
@@ -92,16 +104,20 @@ pub(super) fn managers_agree(
         |n: &&Arc<Node>| n.spec.role == Role::Manager && n.manager.is_none() && linked(n);
     if let Some(node) = state.nodes().find(homeless) {
         let host = hosts.iter().find(|host| host.id == node.id);
-        return Err(Violation(format!(
-            "{node:#?}\nhas no place in the group yet: {host:#?}"
-        )));
+        return Err(Violation::new(
+            Check::ManagersAgree,
+            format!("{node:#?}\nhas no place in the group yet: {host:#?}"),
+        ));
     }
     let mut running = BTreeSet::new();
     let mut leaders = 0;
     for manager in managers.iter().filter(|m| !m.gone) {
         let host = &hosts[manager.host].id;
         let Some(process) = &manager.process else {
-            return Err(Violation(format!("the manager on {host} does not run")));
+            return Err(Violation::new(
+                Check::ManagersAgree,
+                format!("the manager on {host} does not run"),
+            ));
         };
         running.insert(manager.id);
         leaders += usize::from(process.leads());
@@ -112,6 +128,7 @@ pub(super) fn managers_agree(
             _ => process.state == *state,
         };
         ensure!(
+            Check::ManagersAgree,
             agrees && process.applied == ledger.last,
             "the manager on {host} is at entry {} of {}",
             process.applied,
@@ -119,15 +136,21 @@ pub(super) fn managers_agree(
         );
         let group = process.group();
         ensure!(
+            Check::ManagersAgree,
             group.voters == wanted && group.learners.is_empty(),
             "the manager on {host} knows the group {group:?}, not {wanted:?}"
         );
     }
     ensure!(
+        Check::ManagersAgree,
         running == wanted,
         "managers {running:?} run, not {wanted:?}"
     );
-    ensure!(leaders == 1, "{leaders} managers lead");
+    ensure!(
+        Check::ManagersAgree,
+        leaders == 1,
+        "{leaders} managers lead"
+    );
     Ok(())
 }
 
@@ -152,20 +175,12 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
     slots
         .values_mut()
         .for_each(|tasks| tasks.retain(|task| !task.is_canary));
-    let blocked: Vec<&Task> = wanted
+    let is_any_blocked = wanted.iter().any(|task| is_blocked(state, task));
+    let prepared = wanted
         .iter()
-        .copied()
-        .filter(|t| is_blocked(state, t))
-        .collect();
-    for task in &wanted {
-        let runs = task.is_serving()
-            && task.desired == DesiredState::Running
-            && !is_on_lost_node(state, task);
-        ensure!(
-            runs || is_blocked(state, task) || is_bound_to_unavailable_node(state, task),
-            "a task does not run: {task:#?}"
-        );
-    }
+        .filter(|task| is_prepared_behind_job(state, task));
+    let moving = BTreeSet::from_iter(prepared.map(|task| task.slot()));
+    wanted.iter().try_for_each(|task| task_runs(state, task))?;
     let updating = service.update_status.as_ref().is_some_and(|s| {
         matches!(
             s.state,
@@ -174,7 +189,11 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
     });
     let waits_for_lost_data = |task: &&Task| task.is_given_up && data::is_tracked(task);
     ensure!(
-        !updating || !blocked.is_empty() || wanted.iter().any(waits_for_lost_data),
+        Check::UpdateEnds.given(service.update_status.is_some()),
+        !updating
+            || Excuse::UpdateWaits.given(
+                is_any_blocked || !moving.is_empty() || wanted.iter().any(waits_for_lost_data)
+            ),
         "an update does not end: {service:#?} {slots:#?}"
     );
     let is_between_runs = service.runs.as_ref().is_some_and(|r| r.current.is_none());
@@ -187,17 +206,33 @@ fn service_is_at_rest(state: &State, service: &Service) -> Result<(), Violation>
         .is_some_and(|s| matches!(s.state, UpdateState::Paused | UpdateState::RollbackPaused));
     // Old tasks may remain while an update is paused or in progress, or while a new task lacks
     // addresses or resources: a start-first update keeps an old task until its replacement runs.
-    let settled = !paused && !updating && blocked.is_empty();
-    if settled {
-        let mut here = wanted;
-        here.retain(|task| !is_bound_to_unavailable_node(state, task));
-        all_is_handed_over(service, &here)?;
+    let mut here = wanted;
+    here.retain(|task| {
+        !is_bound_to_unavailable_node(state, task) && !moving.contains(&task.slot())
+    });
+    if let Err(violation) = all_is_handed_over(service, &here)
+        && !Excuse::UnfinishedUpdate.given(paused || updating || is_any_blocked)
+    {
+        return Err(violation);
     }
     if updating {
         Ok(())
     } else {
         history_is_limited(state, &slots)
     }
+}
+
+fn task_runs(state: &State, task: &Task) -> Result<(), Violation> {
+    let runs =
+        task.is_serving() && task.desired == DesiredState::Running && !is_on_lost_node(state, task);
+    ensure!(
+        Check::TasksRun,
+        runs || Excuse::Blocked.given(is_blocked(state, task))
+            || Excuse::UnavailableNode.given(is_bound_to_unavailable_node(state, task))
+            || Excuse::WaitsForJob.given(is_prepared_behind_job(state, task)),
+        "a task does not run: {task:#?}"
+    );
+    Ok(())
 }
 
 /// Checks that every slot that the service asks for has a wanted task. Slots that may have used up
@@ -217,6 +252,7 @@ fn as_many_as_asked(state: &State, service: &Service, slots: &Slots) -> Result<(
             let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
             let live = slots.keys().filter(|id| is_held(id)).count();
             ensure!(
+                Check::TaskCount,
                 live == replicas,
                 "{live} of {replicas} tasks: {service:#?} {slots:#?}"
             );
@@ -235,6 +271,7 @@ fn as_many_as_asked(state: &State, service: &Service, slots: &Slots) -> Result<(
     let busy = |tasks: &&Vec<&Task>| tasks.iter().any(|t| t.is_wanted() && !t.is_done());
     let at_work = slots.values().filter(busy).count() as u64;
     ensure!(
+        Check::TaskCount,
         missing.count() == 0 || at_work == most,
         "{at_work} tasks at work: {service:#?} {slots:#?}"
     );
@@ -255,6 +292,7 @@ fn all_is_handed_over(service: &Service, wanted: &[&Task]) -> Result<(), Violati
                 None => matches!(task.slot(), Some(SlotId::Node(_))),
             });
         ensure!(
+            Check::OldTasksAreReplaced,
             (is_of_run || is_up_to_date(service, task)) && slots.insert(task.slot()),
             "an old task still runs: {task:#?}"
         );
@@ -267,6 +305,7 @@ fn history_is_limited(state: &State, slots: &Slots) -> Result<(), Violation> {
     for tasks in slots.values() {
         let kept = i64::try_from(tasks.len()).unwrap_or(i64::MAX);
         ensure!(
+            Check::HistoryIsLimited,
             kept <= limit,
             "{kept} tasks are kept in one slot: {tasks:#?}"
         );
@@ -323,19 +362,15 @@ fn is_queued_behind_job(state: &State, task: &Task) -> bool {
     task.runs_once && !task.has_started() && state.operations().any(is_awaited)
 }
 
-/// Whether a service has replacements prepared on the target of a move that waits for a job, each
-/// beside a task that serves meanwhile.
-fn serves_until_a_job_ends(state: &State, service: &Service) -> bool {
-    let is_prepared = |task: &&Arc<Task>| {
-        let mut waiting = state
-            .operations()
-            .filter(|operation| waits_for_job(state, operation));
-        task.desired == DesiredState::Ready
-            && waiting.any(|operation| task.node.as_ref() == Some(&operation.worker))
-    };
-    let prepared = Vec::from_iter(state.tasks_of(Some(&service.id)).filter(is_prepared));
-    let is_served = |task: &&Arc<Task>| slot_of(state, task).any(|old| old.is_serving());
-    !prepared.is_empty() && prepared.iter().all(is_served)
+/// Whether a task is prepared on the target of a move that waits for a job, beside a task that
+/// serves meanwhile.
+fn is_prepared_behind_job(state: &State, task: &Task) -> bool {
+    let mut waiting = state
+        .operations()
+        .filter(|operation| waits_for_job(state, operation));
+    task.desired == DesiredState::Ready
+        && waiting.any(|operation| task.node.as_ref() == Some(&operation.worker))
+        && slot_of(state, task).any(|old| old.is_serving())
 }
 
 /// An operation interrupts no job, and some simulated jobs never end.
@@ -412,6 +447,7 @@ fn engines_run_what_the_store_says(state: &State, hosts: &[Host]) -> Result<(), 
             .map(|t| &t.id)
             .collect();
         ensure!(
+            Check::EnginesMatchStore,
             running == expected,
             "{} runs {running:?}, not {expected:?}",
             host.id
@@ -425,15 +461,20 @@ fn engines_run_what_the_store_says(state: &State, hosts: &[Host]) -> Result<(), 
 /// upgraded.
 pub(super) fn nothing_is_left(state: &State, hosts: &[Host]) -> Result<(), Violation> {
     ensure!(
+        Check::LevelRises,
         state.level() == Level::CURRENT,
         "every orchd is upgraded, but the level is {}",
         state.level()
     );
     if let Some(task) = state.tasks().next() {
-        return Err(Violation(format!("a task is left: {task:#?}")));
+        return Err(Violation::new(
+            Check::NothingIsLeft,
+            format!("a task is left: {task:#?}"),
+        ));
     }
     for host in hosts.iter().filter(|h| !h.gone) {
         ensure!(
+            Check::NothingIsLeft,
             host.containers.is_empty(),
             "{} is left with {:#?}",
             host.id,
@@ -445,6 +486,7 @@ pub(super) fn nothing_is_left(state: &State, hosts: &[Host]) -> Result<(), Viola
             let reserved = reserved(network).filter(|ip| Family::of(*ip) == family);
             let given = size(network, family) - reserved.count() as u128;
             ensure!(
+                Check::NothingIsLeft,
                 free_addresses(state, network, family) == given,
                 "addresses are lost"
             );

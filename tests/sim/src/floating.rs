@@ -14,7 +14,7 @@ use orch_core::store::{State, Tx};
 
 use super::dice::Dice;
 use super::host::Host;
-use super::{Violation, ensure};
+use super::{Check, Violation, ensure};
 
 /// The last byte and the constraints of each address. The last is not in every host's subnet.
 const ADDRESSES: [(u8, &[&str]); 3] = [(1, &[]), (2, &["node.role==manager"]), (3, &[])];
@@ -100,10 +100,8 @@ pub(super) fn each_has_one_holder(state: &State, hosts: &[Host]) -> Result<(), V
         });
         let answering = BTreeSet::from_iter(answering.map(|host| host.id.clone()));
         ensure!(
-            eligible.is_empty()
-                || (answering.len() == 1
-                    && answering == ip.holders
-                    && answering.is_subset(&eligible)),
+            Check::FloatingIpHasHolder.given(!eligible.is_empty()),
+            answering.len() == 1 && answering == ip.holders && answering.is_subset(&eligible),
             "{answering:?} answer for a floating IP, and {eligible:?} are eligible: {ip:#?}"
         );
     }

@@ -10,15 +10,18 @@ use orch_core::dispatch::{
     Assignment, Baseline, Message, SessionError, SessionReceiver, TaskReport,
 };
 use orch_core::ids::{NodeId, TaskId};
+use orch_core::lease::Renewal;
 use orch_core::level::Level;
-use orch_core::objects::FileMount;
 use orch_core::objects::node::Role;
+use orch_core::objects::operation::VolumeReport;
+use orch_core::objects::options::primary::PrimaryAnswer;
 use orch_core::objects::task::TaskStatus;
 use orch_core::store::State;
 use orch_core::time::Timestamp;
 
+use super::holder::Holder;
 use super::user::volumes;
-use super::{Violation, ensure};
+use super::{Check, Violation, ensure};
 
 /// An action that a host asks the simulated world for.
 #[derive(Debug)]
@@ -68,6 +71,7 @@ pub(super) struct Host {
     pub disk: super::storage::Disk,
     /// The names of those that each started task mounts.
     pub mounts: BTreeMap<TaskId, Vec<String>>,
+    pub holder: Holder,
     /// Tasks that ever ran here.
     started: BTreeSet<TaskId>,
     receiver: SessionReceiver,
@@ -98,6 +102,7 @@ impl Host {
             containers: BTreeMap::new(),
             disk: Default::default(),
             mounts: BTreeMap::new(),
+            holder: Holder::default(),
             started: BTreeSet::new(),
             receiver: SessionReceiver::default(),
             assignment: None,
@@ -150,9 +155,44 @@ impl Host {
         }
         let mut concerned: BTreeSet<TaskId> = self.statuses.keys().cloned().collect();
         concerned.extend(self.containers.keys().cloned());
+        self.holder.enforce(&assignment);
         self.assignment = Some(assignment);
         wishes.extend(concerned.into_iter().flat_map(|id| self.drive(&id)));
         wishes
+    }
+
+    /// Takes a renewal. Returns the confirmations of new leases.
+    pub(super) fn renew(&mut self, renewal: Renewal) -> Vec<VolumeReport> {
+        self.holder.renewal = renewal;
+        let Some(assignment) = &self.assignment else {
+            return Vec::new();
+        };
+        self.holder.enforce(assignment);
+        self.holder.renewal.confirmations(&assignment.volumes)
+    }
+
+    /// Runs the primary checks. Returns the results that are new, or that the managers lack.
+    pub(super) fn check_primaries(&mut self, passes: impl Fn(&TaskId) -> bool) -> Vec<TaskReport> {
+        let Some(assignment) = &self.assignment else {
+            return Vec::new();
+        };
+        let mut reports = Vec::new();
+        for task in &assignment.tasks {
+            if assignment.primary_checks.contains_key(&task.id)
+                && self.running().any(|id| *id == task.id)
+                && let Some(status) = self.statuses.get_mut(&task.id)
+            {
+                let answer = Some(PrimaryAnswer::of_exit((!passes(&task.id)).into()));
+                let is_new = std::mem::replace(&mut status.primary_answer, answer) != answer;
+                if is_new || task.status.primary_answer != answer {
+                    reports.push(TaskReport {
+                        id: task.id.clone(),
+                        status: status.clone(),
+                    });
+                }
+            }
+        }
+        reports
     }
 
     /// Provides the tracked volumes of a task that is about to start. Returns whether it may.
@@ -208,7 +248,11 @@ impl Host {
         while !self.busy.contains(id) {
             let status = self.statuses.get(id).cloned().unwrap_or_else(unknown);
             match agent::next(task, &status, self.containers.get(id)) {
-                Step::Report(status) => {
+                Step::Report(next) => {
+                    let status = TaskStatus {
+                        primary_answer: status.primary_answer,
+                        ..next
+                    };
                     self.statuses.insert(id.clone(), status.clone());
                     wishes.push(Wish::Report(TaskReport {
                         id: id.clone(),
@@ -262,13 +306,17 @@ impl Host {
     fn engine_does(&mut self, id: &TaskId, action: Action) -> Result<(), Violation> {
         let state = match action {
             Action::Prepare => {
-                let missing = self.missing_file(id);
-                ensure!(missing.is_none(), "{} lacks {missing:?} of {id}", self.id);
+                self.has_files(id)?;
                 ContainerState::Created
             }
             Action::Start => {
                 let fresh = self.started.insert(id.clone());
-                ensure!(fresh, "{} runs task {id} again", self.id);
+                ensure!(
+                    Check::TaskRunsOnce,
+                    fresh,
+                    "{} runs task {id} again",
+                    self.id
+                );
                 ContainerState::Running {
                     pid: 1,
                     health: Health::Unchecked,
@@ -292,12 +340,22 @@ impl Host {
         Ok(())
     }
 
-    /// A secret or config that a task mounts, but that this host's assignment lacks.
-    fn missing_file(&self, id: &TaskId) -> Option<&FileMount> {
-        let assignment = self.assignment.as_ref()?;
-        let task = assignment.tasks.iter().find(|task| task.id == *id)?;
-        let mut mounts = task.spec.container.files.iter();
-        mounts.find(|mount| !assignment.files.iter().any(|file| file.id == mount.file))
+    /// Checks that this host's assignment has the secrets and configs that a task mounts.
+    fn has_files(&self, id: &TaskId) -> Result<(), Violation> {
+        let Some(assignment) = &self.assignment else {
+            return Ok(());
+        };
+        let task = assignment.tasks.iter().filter(|task| task.id == *id);
+        for mount in task.flat_map(|task| &task.spec.container.files) {
+            let is_there = assignment.files.iter().any(|file| file.id == mount.file);
+            ensure!(
+                Check::FilesArrive,
+                is_there,
+                "{} lacks {mount:?} of {id}",
+                self.id
+            );
+        }
+        Ok(())
     }
 
     /// Ends a container's process, as if the process ended by itself. Returns `false` if the
@@ -330,6 +388,7 @@ impl Host {
         self.connected = None;
         self.enrolling = false;
         self.daemon += 1;
+        (self.holder.renewal, self.holder.request) = (Renewal::default(), None);
         self.assignment = None;
         self.statuses.clear();
         self.busy.clear();

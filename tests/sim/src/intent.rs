@@ -19,7 +19,7 @@ use orch_core::objects::{ClusterSpec, GenericResource, GenericResources, HostVol
 use orch_core::store::Tx;
 
 use super::dice::Dice;
-use super::{Violation, ensure, user};
+use super::{Check, Violation, ensure, shop, user};
 
 /// A write: a change of the cluster's state that the simulation asks the leader for.
 #[derive(Debug, Clone)]
@@ -28,6 +28,10 @@ pub(super) enum Intent {
     Found(Box<InitCluster>),
     /// A random request of a user.
     User,
+    /// A random request about the services of [`shop`].
+    Shop,
+    /// Create the first services of a cluster under memory pressure.
+    DeployMovable,
     /// Admit a host that has a join token.
     Admit(NodeId),
     /// Open a node's session. This also removes the node's attachments that are not among
@@ -65,6 +69,8 @@ pub(super) enum Intent {
     },
     /// Promote a node to a manager.
     Promote(NodeId),
+    /// Demote a node to a worker.
+    Demote(NodeId),
     /// Remove a node by force. After that, its host never runs again.
     RemoveNode {
         node: NodeId,
@@ -117,6 +123,8 @@ impl Intent {
         let decided = match self {
             Self::Found(init) => control::init_cluster(tx, InitCluster::clone(init)),
             Self::User => user::act(tx, group, dice),
+            Self::DeployMovable => user::options::deploy_movable(tx),
+            Self::Shop => shop::act(tx, group, dice),
             Self::Admit(node) => control::admit_node(tx, node, Role::Worker, Availability::Active),
             Self::Open {
                 node,
@@ -139,20 +147,7 @@ impl Intent {
             }
             Self::Copies(node, copies) => report_copies(tx, node, copies),
             Self::Addresses(node, reports) => control::report_addresses(tx, node, reports.clone()),
-            Self::Fitness(node, is_broken) => {
-                let fault = is_broken.then(|| HostFault {
-                    cause: "engine down".to_owned(),
-                    age: Duration::ZERO,
-                });
-                report_fitness(
-                    tx,
-                    node,
-                    FitnessReport {
-                        fault,
-                        ..FitnessReport::default()
-                    },
-                )
-            }
+            Self::Fitness(node, is_broken) => report_fitness(tx, node, fitness(*is_broken)),
             Self::Attach { node, request, .. } => return attach(tx, node, request),
             Self::Detach(node, endpoint) => {
                 control::detach(tx, node, endpoint);
@@ -165,7 +160,8 @@ impl Intent {
                 level,
                 ..
             } => control::enroll(tx, node, (*raft_id, *address), *level),
-            Self::Promote(node) => promote(tx, node, group),
+            Self::Promote(node) => set_role(tx, node, Role::Manager, group),
+            Self::Demote(node) => set_role(tx, node, Role::Worker, group),
             Self::RemoveNode { node, .. } => control::remove_node(tx, node, true),
             Self::ActivateAll => activate_all(tx, group),
             Self::RemoveEverything => remove_everything(tx),
@@ -177,6 +173,17 @@ impl Intent {
     }
 }
 
+fn fitness(is_broken: bool) -> FitnessReport {
+    let fault = is_broken.then(|| HostFault {
+        cause: "engine down".to_owned(),
+        age: Duration::ZERO,
+    });
+    FitnessReport {
+        fault,
+        ..FitnessReport::default()
+    }
+}
+
 /// Makes the same request twice: to attach an endpoint to a network. This must create only one
 /// task.
 fn attach(tx: &mut Tx<'_>, node: &NodeId, request: &AttachRequest) -> Result<Outcome, Violation> {
@@ -185,6 +192,7 @@ fn attach(tx: &mut Tx<'_>, node: &NodeId, request: &AttachRequest) -> Result<Out
     };
     let second = control::attach(tx, node, request.clone());
     ensure!(
+        Check::AttachIsIdempotent,
         second.is_ok_and(|task| task.id == first.id),
         "attaching twice gives two tasks"
     );
@@ -206,12 +214,12 @@ fn report_copies(tx: &mut Tx<'_>, node: &NodeId, copies: &DiskVolumes) -> Result
     control::report_volumes(tx, node, volumes)
 }
 
-fn promote(tx: &mut Tx<'_>, id: &NodeId, group: &Group) -> Result<(), ControlError> {
+fn set_role(tx: &mut Tx<'_>, id: &NodeId, role: Role, group: &Group) -> Result<(), ControlError> {
     let Some(node) = tx.node(id) else {
         return Ok(());
     };
     let (version, mut spec) = (node.meta.version, node.spec.clone());
-    spec.role = Role::Manager;
+    spec.role = role;
     control::update_node(tx, id, version, spec, group)
 }
 

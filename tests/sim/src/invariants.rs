@@ -9,10 +9,11 @@ use orch_core::network::{self, Backend, DesiredNetwork, Family, Frontend};
 use orch_core::objects::service::{EndpointMode, PublishMode, UpdateOrder};
 use orch_core::objects::task::TaskOwner;
 use orch_core::objects::{Node, Service, SlotId, Takeover, Task};
+use orch_core::primary;
 use orch_core::store::{Change, Object, ObjectKey, State};
 use orch_core::task_state::{Actor, DesiredState, TaskState, may_move};
 
-use super::{Violation, drains, ensure, user};
+use super::{Check, Excuse, Violation, drains, ensure, user};
 
 const ACTORS: [Actor; 4] = [
     Actor::Allocator,
@@ -78,7 +79,10 @@ fn predecessors_have_stopped(
             && other.desired == DesiredState::Remove
             && other.node != task.node;
         ensure!(
-            !(same_slot && stopping && alive && !is_unused && other.id != task.id),
+            Check::PredecessorStopped.given(same_slot && other.id != task.id),
+            !stopping
+                || Excuse::LostPredecessor.given(!alive)
+                || Excuse::UnusedMoveTarget.given(is_unused),
             "{task:#?}\nstarts before its predecessor stopped:\n{other:#?}"
         );
     }
@@ -91,12 +95,14 @@ fn birth_is_legal(new: &Task) -> Result<(), Violation> {
         TaskOwner::Attachment { .. } => TaskState::Running,
     };
     ensure!(
+        Check::TaskCreation,
         new.status.state == expected,
         "a task is created as {:?}: {new:#?}",
         new.status.state
     );
     let reason = new.replaces.as_ref().map(|replacement| replacement.reason);
     ensure!(
+        Check::TaskCreation,
         new.takeover
             .is_none_or(|takeover| reason == Some(takeover.into())),
         "managers of level 4 would read another reason: {new:#?}"
@@ -107,22 +113,27 @@ fn birth_is_legal(new: &Task) -> Result<(), Violation> {
 fn move_is_legal(old: &Task, new: &Task) -> Result<(), Violation> {
     let (from, to) = (old.status.state, new.status.state);
     ensure!(
-        from == to || ACTORS.into_iter().any(|actor| may_move(actor, from, to)),
+        Check::TaskTransition.given(from != to),
+        ACTORS.into_iter().any(|actor| may_move(actor, from, to)),
         "illegal move {from:?} -> {to:?} of {new:#?}"
     );
     ensure!(
+        Check::TaskTransition,
         old.desired <= new.desired,
         "desired state lowered: {old:#?} {new:#?}"
     );
     ensure!(
+        Check::TaskIdentity,
         old.node.is_none() || old.node == new.node,
         "a task moved: {old:#?} {new:#?}"
     );
     ensure!(
+        Check::TaskIdentity,
         old.owner == new.owner && old.spec == new.spec,
         "a task became another: {new:#?}"
     );
     ensure!(
+        Check::TaskIdentity,
         old.attachments.is_empty() || old.attachments == new.attachments,
         "a task's addresses changed: {old:#?} {new:#?}"
     );
@@ -152,19 +163,23 @@ pub(super) fn anytime(state: &State) -> Result<(), Violation> {
 fn task_is_whole(state: &State, task: &Task) -> Result<(), Violation> {
     let removed = task.desired == DesiredState::Remove;
     ensure!(
+        Check::TaskIsWhole,
         removed || task.service().is_none_or(|id| state.service(id).is_some()),
         "a task has no service: {task:#?}"
     );
     let placed = (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
     ensure!(
+        Check::TaskIsWhole,
         !placed || task.node.is_some(),
         "a task runs nowhere: {task:#?}"
     );
     ensure!(
+        Check::TaskIsWhole,
         !placed || !task.attachments.is_empty(),
         "a placed task has no address: {task:#?}"
     );
     ensure!(
+        Check::TaskIsWhole,
         task.meta.version <= state.version(),
         "a version from the future: {task:#?}"
     );
@@ -193,7 +208,8 @@ fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
                     .any(|t| t.slot() == Some(slot) && t.is_wanted() && t.takeover.is_some())
         };
         ensure!(
-            count == 1 || overlapping(),
+            Check::OneTaskPerSlot,
+            count == 1 || Excuse::Handover.given(overlapping()),
             "slot {slot} of service {id} has {count} wanted tasks"
         );
     }
@@ -208,6 +224,7 @@ fn held_spec_runs_in_one_canary(state: &State) -> Result<(), Violation> {
             .filter(|t| t.spec_version == service.spec_version)
             .collect();
         ensure!(
+            Check::OneCanary.given(!new.is_empty()),
             new.len() <= 1 && new.iter().all(|task| task.is_canary),
             "a held update has spread: {new:#?}"
         );
@@ -224,7 +241,11 @@ fn what_is_done_does_not_run(state: &State) -> Result<(), Violation> {
         let done = job
             .zip(task.slot())
             .is_some_and(|(job, slot)| job.is_done(slot));
-        ensure!(!done, "its slot has already completed: {task:#?}");
+        ensure!(
+            Check::FinishedWorkRests.given(job.is_some()),
+            !done,
+            "its slot has already completed: {task:#?}"
+        );
     }
     Ok(())
 }
@@ -254,13 +275,18 @@ fn addresses_are_unique(state: &State) -> Result<(), Violation> {
     let tasks = tasks.flat_map(|a| a.addresses.iter().map(|ip| (&a.network, ip.addr())));
     for (network, address) in vips.chain(tasks) {
         ensure!(
+            Check::UniqueAddress,
             taken.insert((network, address)),
             "{address} of network {network} is used twice"
         );
         let inside = state
             .network(network)
             .is_some_and(|n| n.subnets.iter().any(|s| s.range.contains(&address)));
-        ensure!(inside, "{address} is not in network {network}");
+        ensure!(
+            Check::UniqueAddress,
+            inside,
+            "{address} is not in network {network}"
+        );
     }
     Ok(())
 }
@@ -275,6 +301,7 @@ fn ports_are_unique(state: &State) -> Result<(), Violation> {
             .filter(|p| p.mode == PublishMode::Ingress)
         {
             ensure!(
+                Check::UniquePort,
                 taken.insert((port.protocol, port.published)),
                 "port {:?} is published twice",
                 port.published
@@ -293,9 +320,10 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
     for service in state.services() {
         for vip in &service.endpoint.vips {
             let Some(network) = state.network(&vip.network) else {
-                return Err(Violation(format!(
-                    "a virtual address of no network: {vip:?}"
-                )));
+                return Err(Violation::new(
+                    Check::Backends,
+                    format!("a virtual address of no network: {vip:?}"),
+                ));
             };
             let vni = network.vni;
             let expected: BTreeSet<IpAddr> = state
@@ -305,11 +333,15 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
                 .filter(|a| a.network == vip.network)
                 .flat_map(|a| a.addresses.iter().map(|ip| ip.addr()))
                 .collect();
-            let of_family = |family| {
-                let addresses = expected.iter().copied();
-                addresses.filter(move |address| Family::of(*address) == family)
-            };
-            let of_vip: BTreeSet<IpAddr> = of_family(Family::of(vip.address.addr())).collect();
+            let mut of_vip = expected.clone();
+            // `shop::primary` checks the choice.
+            if service.spec.options().endpoint.primary.is_some() {
+                let chosen = primary::of(state, service).into_iter();
+                of_vip = chosen
+                    .flat_map(|task| task.addresses_in(&vip.network))
+                    .collect();
+            }
+            of_vip.retain(|address| Family::of(*address) == Family::of(vip.address.addr()));
             let frontend = Frontend::Vip {
                 vni,
                 address: vip.address.addr(),
@@ -317,12 +349,13 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
             let backends: BTreeSet<IpAddr> = desired
                 .frontends
                 .get(&frontend)
-                .ok_or_else(|| Violation(format!("{frontend:?} is missing")))?
+                .ok_or_else(|| Violation::new(Check::Backends, format!("{frontend:?} is missing")))?
                 .backends
                 .iter()
                 .map(|b: &Backend| b.address)
                 .collect();
             ensure!(
+                Check::Backends,
                 backends == of_vip,
                 "{frontend:?} has {backends:?}, not {of_vip:?}"
             );
@@ -335,6 +368,7 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
                 let key = (vni, format!("tasks.{}", service.spec.name));
                 let named = desired.names.get(&key).cloned().unwrap_or_default();
                 ensure!(
+                    Check::TaskNames,
                     named == expected,
                     "{key:?} names {named:?}, not {expected:?}"
                 );
@@ -342,11 +376,15 @@ fn network_follows_tasks(state: &State, node: &Node) -> Result<(), Violation> {
         }
     }
     retired_addresses_have_no_live_task(state, &desired)?;
+    backends_are_endpoints(&desired)
+}
+
+fn backends_are_endpoints(desired: &DesiredNetwork) -> Result<(), Violation> {
     for backend in desired.frontends.values().flat_map(|pool| &pool.backends) {
         let reachable = desired
             .endpoints
             .contains_key(&(backend.vni, backend.address));
-        ensure!(reachable, "{backend:?} is no endpoint");
+        ensure!(Check::Backends, reachable, "{backend:?} is no endpoint");
     }
     Ok(())
 }
@@ -381,11 +419,14 @@ fn retired_addresses_have_no_live_task(
             for address in attachment.addresses.iter().map(|a| a.addr()) {
                 let leads = retired(network.vni, address);
                 ensure!(
-                    !(task.is_wanted() && leads) || is_lost,
+                    Check::LiveAddressStays.given(task.is_wanted() && !is_lost),
+                    !leads,
                     "{address} redirects to other tasks, but belongs to {task:#?}"
                 );
                 ensure!(
-                    leads || !(is_lost || (is_cached && task.is_leaving())),
+                    Check::RetiredAddressRedirects
+                        .given(is_lost || (is_cached && task.is_leaving())),
+                    leads,
                     "new clients of {address} still reach {task:#?}"
                 );
             }

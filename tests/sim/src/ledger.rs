@@ -9,7 +9,9 @@ use orch_core::time::Timestamp;
 
 use super::clockwork::Clockwork;
 use super::data::Data;
-use super::{Violation, drains, ensure, invariants, placement, release};
+use super::shop::lease::Recoveries;
+use super::shop::primary::Claims;
+use super::{Check, Violation, drains, ensure, invariants, placement, release};
 
 /// Number of past states that are kept, to compare snapshots with them.
 const KEPT: usize = 4096;
@@ -34,6 +36,8 @@ pub(super) struct Ledger {
     former: BTreeSet<u64>,
     clockwork: Clockwork,
     pub data: Data,
+    claims: Claims,
+    pub recoveries: Recoveries,
     /// Index of the last entry whose commit was acknowledged to a client.
     pub acknowledged: u64,
 }
@@ -77,12 +81,14 @@ impl Ledger {
         let entry = (term, content(data));
         if let Some(known) = self.entries.get(&index) {
             ensure!(
+                Check::SameEntries,
                 *known == entry,
                 "two managers apply different entries at {index}: {known:?} and {entry:?}"
             );
             return Ok(false);
         }
         ensure!(
+            Check::EntriesInOrder,
             index == self.last + 1,
             "entry {index} is applied after {}",
             self.last
@@ -94,11 +100,11 @@ impl Ledger {
         if !data.is_empty() {
             self.contents.insert(content(data), index);
             let changes: Vec<Change> = store::decode(data, Level::CURRENT)
-                .map_err(|e| Violation(format!("decode: {e}")))?;
+                .map_err(|e| Violation::error(format!("decode: {e}")))?;
             let before = self.state.clone();
             self.state
                 .apply(index, changes.clone())
-                .map_err(|e| Violation(e.to_string()))?;
+                .map_err(|e| Violation::error(e.to_string()))?;
             invariants::anytime_moves_are_legal(&before, &self.state, &changes)?;
             self.members_do_not_return(&before)?;
             placement::is_possible(&before, &self.state, &changes)?;
@@ -106,6 +112,8 @@ impl Ledger {
             drains::keep_their_word(&before, &self.state)?;
             self.data.check(&before, &self.state)?;
             self.clockwork.check(&before, &self.state)?;
+            self.claims.check(&self.state, &changes)?;
+            self.recoveries.follow(&before, &self.state);
         }
         self.states.insert(index, self.state.clone());
         if self.states.len() > KEPT {
@@ -119,7 +127,11 @@ impl Ledger {
     fn members_do_not_return(&mut self, before: &State) -> Result<(), Violation> {
         let (before, now) = (raft_ids(before), raft_ids(&self.state));
         let again = now.intersection(&self.former).next();
-        ensure!(again.is_none(), "the member {again:?} returns");
+        ensure!(
+            Check::FreshMemberId.given(!self.former.is_empty() && !now.is_subset(&before)),
+            again.is_none(),
+            "the member {again:?} returns"
+        );
         self.former.extend(before.difference(&now));
         Ok(())
     }
@@ -128,12 +140,14 @@ impl Ledger {
     /// committed entry `index`. States older than the last `KEPT` entries are not compared.
     pub(super) fn restored(&self, index: u64, state: &State) -> Result<(), Violation> {
         ensure!(
+            Check::EntriesInOrder,
             index <= self.last,
             "a snapshot of {index} entries, of which only {} are committed",
             self.last
         );
         let known = self.states.get(&index);
         ensure!(
+            Check::SnapshotMatchesLog.given(known.is_some()),
             known.is_none_or(|known| release::agree(known, state)),
             "the snapshot of entry {index} is not the state after it"
         );
@@ -144,6 +158,7 @@ impl Ledger {
     pub(super) fn acknowledge(&mut self, data: &[u8]) -> Result<(), Violation> {
         let index = self.contents.get(&content(data));
         ensure!(
+            Check::AcknowledgedIsCommitted,
             index.is_some(),
             "a write was acknowledged and is not committed"
         );
@@ -160,7 +175,11 @@ impl Ledger {
     /// term.
     pub(super) fn leads(&mut self, term: u64, id: u64) -> Result<(), Violation> {
         let known = *self.leaders.entry(term).or_insert(id);
-        ensure!(known == id, "{known} and {id} both lead term {term}");
+        ensure!(
+            Check::OneLeaderPerTerm,
+            known == id,
+            "{known} and {id} both lead term {term}"
+        );
         Ok(())
     }
 }

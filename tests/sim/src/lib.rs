@@ -10,6 +10,7 @@
 //! state that its specs ask for. In the third, all services are removed, and none of their tasks
 //! may be left. Invariants are checked after every entry of the log.
 
+mod check;
 mod clockwork;
 mod data;
 mod dice;
@@ -19,6 +20,7 @@ mod drains;
 mod effect;
 mod finally;
 mod floating;
+mod holder;
 mod host;
 mod intent;
 mod invariants;
@@ -30,22 +32,43 @@ mod process;
 mod queue;
 mod release;
 pub mod scale;
+mod shop;
 mod storage;
 mod user;
 mod world;
 
-pub use world::{Options, Report, run};
+pub use check::{Check, Coverage, Excuse};
+pub use world::{Options, Report, Workload, run};
 
 /// The cluster did something that it must never do, or failed to do something that it must.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Violation(pub String);
+#[error("{words}")]
+pub struct Violation {
+    /// The check that has failed.
+    pub check: Check,
+    /// What has happened.
+    pub words: String,
+}
 
-/// Returns from the calling function with a [`Violation`] unless the condition holds.
+impl Violation {
+    fn new(check: Check, words: String) -> Self {
+        Self { check, words }
+    }
+
+    fn error(words: String) -> Self {
+        Self::new(Check::NoError, words)
+    }
+}
+
+/// Counts a check, and returns from the calling function with a [`Violation`] unless the condition
+/// holds. Does nothing if [`Check::given`] says that the check does not apply.
 macro_rules! ensure {
-    ($holds:expr, $($words:tt)+) => {
-        if !$holds {
-            return Err($crate::Violation(format!($($words)+)));
+    ($check:expr, $holds:expr, $($words:tt)+) => {
+        if let Some(check) = Option::<$crate::Check>::from($check) {
+            check.count();
+            if !$holds {
+                return Err($crate::Violation::new(check, format!($($words)+)));
+            }
         }
     };
 }

@@ -1,6 +1,7 @@
 //! The data of a simulated manager: its disk, its clock, and its process while that runs.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use orch_core::consensus::Batch;
@@ -44,6 +45,8 @@ pub(super) struct Manager {
     pub last_message_from: BTreeMap<u64, Timestamp>,
     /// Whether an event that sends changed assignments to the nodes is already scheduled.
     pub send_scheduled: bool,
+    /// During this time, the manager's process ends soon after each start.
+    pub crash_loop: Option<Range<Timestamp>>,
 }
 
 impl Manager {

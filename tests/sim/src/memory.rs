@@ -1,5 +1,7 @@
 //! The memory that hosts measure, and the moves that a leader begins because of it.
 
+use std::time::Duration;
+
 use orch_core::objects::Service;
 use orch_core::store::State;
 use orch_core::usage::{Fill, NodeSample, TaskSample};
@@ -7,8 +9,10 @@ use orch_core::usage::{Fill, NodeSample, TaskSample};
 use super::clockwork::moving;
 use super::host::Host;
 use super::user::options;
-use super::{Violation, ensure};
+use super::{Check, Violation, ensure};
 
+/// How long a node is under pressure before a task leaves it.
+pub(super) const RELIEF_DELAY: Duration = Duration::from_secs(5);
 /// The memory of each host, in bytes.
 pub(super) const TOTAL: u64 = 8 << 30;
 const OF_TASK: u64 = 512 << 20;
@@ -52,6 +56,7 @@ pub(super) fn relief_moves_a_slot_once(
     };
     let has_moved = old.balance.iter().any(|known| known.moved.contains(slot));
     ensure!(
+        Check::ReliefIsAllowed,
         new.spec.labels.contains_key("orch.rebalance") && !has_moved,
         "a task leaves a full node against its rules: {new:#?}"
     );

@@ -10,7 +10,7 @@ use orch_core::store::{Change, Object, State};
 use orch_core::task_state::{DesiredState, TaskState};
 
 use super::drains::slot_of;
-use super::{Violation, ensure};
+use super::{Check, Excuse, Violation, ensure};
 
 /// Resources that the tasks on a node use, except for the one task that needs room there.
 struct Load {
@@ -118,18 +118,20 @@ pub(super) fn is_possible(
     for task in placed {
         let node = task.node.as_ref().and_then(|id| state.node(id));
         ensure!(
+            Check::ResourceIsExclusive.given(!task.claimed.0.is_empty()),
             has_its_own(state, task),
             "another task claims the same resources as {task:#?}"
         );
         let group = group_nodes(state, task);
         ensure!(
+            Check::GroupSharesNode.given(!group.is_empty()),
             node.is_none_or(|node| group.contains(&node.as_ref()))
-                || group.is_empty()
-                || !group.into_iter().all(is_sound),
+                || Excuse::GroupIsLeaving.given(!group.into_iter().all(is_sound)),
             "a task is not on the node of its group: {task:#?}"
         );
         let roomy = |node: &Node| Load::of(state, node, task, false).has_room(state, node, task);
         ensure!(
+            Check::NodeHasRoom,
             node.is_none_or(|node| roomy(node)),
             "there is no room on its node for {task:#?}"
         );

@@ -10,8 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use orch_core::consensus::{
-    self, Committed, Effects, Group, Input, Leadership, Member, MembershipChange, Message,
-    Settings, Step,
+    Committed, ConsensusError, Effects, Group, Input, Leadership, Member, Settings, Step,
 };
 use orch_core::dispatch::Publication;
 use orch_core::ids::NodeId;
@@ -27,7 +26,7 @@ use super::dice::Dice;
 use super::disk::Disk;
 use super::effect::Effect;
 use super::intent::{Intent, Outcome};
-use super::{Violation, ensure, release};
+use super::{Check, Violation, ensure, memory, release};
 
 /// The length of a tick. Elections begin, and silent hosts count as lost, after a number of ticks.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -79,12 +78,13 @@ pub(super) struct Process {
 }
 
 fn broken(what: &str, error: impl std::fmt::Display) -> Violation {
-    Violation(format!("{what}: {error}"))
+    Violation::error(format!("{what}: {error}"))
 }
 
 impl Process {
     /// Starts an orchd of this level from a disk. Nothing in memory survives a restart.
     pub(super) fn start(id: u64, level: Level, disk: Disk, seed: u64) -> Result<Self, Violation> {
+        disk.check()?;
         let snapshot = disk.newest();
         let applied = snapshot.get_metadata().index;
         let (state, outdated) = match release::read(level, &snapshot.data) {
@@ -193,7 +193,14 @@ impl Process {
         out: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
         for _ in 0..MAX_STEPS {
-            let polled = self.member.poll().map_err(|e| broken("raft", e))?;
+            let polled = self.member.poll();
+            ensure!(
+                Check::AcknowledgedIsOnDisk,
+                !matches!(polled, Err(ConsensusError::Forgotten)),
+                "manager {} has lost entries that it acknowledged",
+                self.id
+            );
+            let polled = polled.map_err(|e| broken("raft", e))?;
             let idle = polled.is_none();
             if let Some(effects) = polled {
                 self.carry_out(effects, out)?;
@@ -206,7 +213,7 @@ impl Process {
             }
         }
         let last: Vec<&Effect> = out.iter().rev().take(3).collect();
-        Err(Violation(format!(
+        Err(Violation::error(format!(
             "a manager does not come to rest: {last:?}"
         )))
     }
@@ -286,6 +293,7 @@ impl Process {
                 }
                 if !self.outdated {
                     ensure!(
+                        Check::EntriesInOrder,
                         index == self.applied + 1,
                         "entry {index} is applied after {}",
                         self.applied
@@ -343,7 +351,8 @@ impl Process {
             self.end_lead(out);
         }
         if current.established && self.lead.is_none() && self.ticks >= self.leads_from {
-            self.lead = Some(Lead::begin(self.id, self.state.clone(), TICK, now));
+            let lead = Lead::begin(self.id, self.state.clone(), TICK, now);
+            self.lead = Some(lead.with_relief_delay(memory::RELIEF_DELAY));
             out.push(Effect::Leads(current.term));
         }
         if !current.established {
@@ -386,12 +395,14 @@ impl Process {
             Some(Act::Ask(nodes)) => out.push(Effect::Ask(nodes)),
             Some(Act::Commit(changes)) => self.propose(&changes, Vec::new())?,
             Some(Act::Reshape(Step::Change(change))) => {
-                out.push(Effect::Reshapes(voters_after(&group, change)));
+                out.push(Effect::Reshapes(group.voters, change));
                 self.member.input(Input::Change(change));
             }
             Some(Act::Reshape(Step::TransferTo(id))) => self.member.input(Input::TransferTo(id)),
             None if lead.is_unsettled() => {
-                return Err(Violation("reconciliation does not settle".to_owned()));
+                return Err(Violation::error(
+                    "reconciliation does not settle".to_owned(),
+                ));
             }
             None if self.queue.is_empty() => return Ok(false),
             None => self.write(now, &group, dice, out)?,
@@ -475,20 +486,4 @@ impl Process {
         self.snapshot_at = self.applied;
         Ok(())
     }
-}
-
-fn voters_after(group: &Group, change: MembershipChange) -> BTreeSet<u64> {
-    let mut voters = group.voters.clone();
-    match change {
-        MembershipChange::AddLearner(_) => {}
-        MembershipChange::Promote(id) => drop(voters.insert(id)),
-        MembershipChange::Remove(id) => drop(voters.remove(&id)),
-    }
-    voters
-}
-
-/// Encodes and decodes a message, as happens when a manager sends it to another one.
-pub(super) fn carried(message: &Message) -> Result<Message, Violation> {
-    let bytes = consensus::encode(message).map_err(|e| broken("a message has no encoding", e))?;
-    consensus::decode(&bytes).map_err(|e| broken("a message cannot be read", e))
 }

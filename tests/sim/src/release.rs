@@ -29,7 +29,7 @@ pub(super) fn read<T: DeserializeOwned>(level: Level, bytes: &[u8]) -> Result<T,
 
 /// Encodes changes as a leader of this level does.
 pub(super) fn entry(level: Level, state: &State, changes: &[Change]) -> Result<Vec<u8>, Violation> {
-    let failed = |e: String| Violation(format!("an entry has no encoding: {e}"));
+    let failed = |e: String| Violation::error(format!("an entry has no encoding: {e}"));
     let entry = store::encode_entry(state, changes).map_err(|e| failed(e.to_string()))?;
     if level > Level::FIRST {
         return Ok(entry);

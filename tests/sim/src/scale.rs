@@ -29,7 +29,7 @@ use super::dice::Dice;
 use super::host::{Host, Wish};
 use super::intent::founding;
 use super::queue::Queue;
-use super::{Violation, ensure};
+use super::{Check, Violation, ensure};
 
 /// The unit of virtual time. Changes within one tick are sent together.
 const TICK: Duration = Duration::from_millis(50);
@@ -234,7 +234,7 @@ impl Crowd {
     ) -> Result<T, Violation> {
         let began = Instant::now();
         let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);
-        let made = decide(&mut tx).map_err(|e| Violation(e.to_string()))?;
+        let made = decide(&mut tx).map_err(|e| Violation::error(e.to_string()))?;
         let changes = tx.into_changes();
         self.commit(&changes)?;
         self.chapter.leading += began.elapsed();
@@ -247,7 +247,7 @@ impl Crowd {
         }
         let index = self.state.version() + 1;
         let applied = self.state.apply(index, changes.to_vec());
-        applied.map_err(|e| Violation(e.to_string()))?;
+        applied.map_err(|e| Violation::error(e.to_string()))?;
         self.lead.committed(self.state.clone());
         self.chapter.entries += 1;
         Ok(())
@@ -276,7 +276,7 @@ impl Crowd {
             let host = &self.hosts[index];
             if host.reachable() {
                 let alive = self.lead.beat(&host.id, &index.to_string(), now);
-                ensure!(alive, "{} has no session", host.id);
+                ensure!(Check::NodeStatus, alive, "{} has no session", host.id);
                 self.beat_later(index);
             }
         }
@@ -311,7 +311,7 @@ impl Crowd {
                         }
                     }
                 }
-                Act::Reshape(step) => return Err(Violation(format!("{step:?}"))),
+                Act::Reshape(step) => return Err(Violation::error(format!("{step:?}"))),
             }
         }
         self.chapter.leading += began.elapsed();
@@ -360,7 +360,7 @@ impl Crowd {
         }
         let publication = &self.publication;
         let assignment = || {
-            let unknown = || Violation(format!("{} is not known", host.id));
+            let unknown = || Violation::error(format!("{} is not known", host.id));
             publication.assignment(&host.id).ok_or_else(unknown)
         };
         let began = Instant::now();
@@ -387,7 +387,12 @@ impl Crowd {
             }
             let sent = assignment()?;
             let same = known.is_some_and(|known| known.same_content(&sent));
-            ensure!(same, "{} decoded another assignment than was sent", host.id);
+            ensure!(
+                Check::AssignmentArrives,
+                same,
+                "{} decoded another assignment than was sent",
+                host.id
+            );
         }
         let wishes = next.map(|next| host.assign(next));
         self.grant(index, wishes.unwrap_or_default())
@@ -421,32 +426,56 @@ impl Crowd {
                 running.entry(node).or_default().insert(&task.id);
                 let service = task.service().and_then(|id| self.state.service(id));
                 let current = service.is_some_and(|service| is_up_to_date(service, task));
-                ensure!(current, "{} is outdated", task.id);
+                ensure!(
+                    Check::OldTasksAreReplaced,
+                    current,
+                    "{} is outdated",
+                    task.id
+                );
                 count += 1;
             }
             let ended = task.is_wanted() || task.status.state.is_terminal();
             let lost = task.node.as_ref().and_then(|id| self.state.node(id));
             let lost = lost.is_some_and(|node| !node.may_serve());
-            ensure!(ended || lost, "{} is {:?}", task.id, task.status.state);
+            ensure!(
+                Check::TasksStop,
+                ended || lost,
+                "{} is {:?}",
+                task.id,
+                task.status.state
+            );
         }
         let wanted: u64 = self
             .state
             .services()
             .filter_map(|s| s.spec.replicas())
             .sum();
-        ensure!(count == wanted, "{count} of {wanted} tasks run");
+        ensure!(
+            Check::TaskCount,
+            count == wanted,
+            "{count} of {wanted} tasks run"
+        );
         for host in self.hosts.iter().filter(|host| host.reachable()) {
             let there: BTreeSet<&TaskId> = host.running().collect();
             let known = running.remove(&host.id).unwrap_or_default();
-            ensure!(there == known, "{} runs {there:?}, not {known:?}", host.id);
+            ensure!(
+                Check::EnginesMatchStore,
+                there == known,
+                "{} runs {there:?}, not {known:?}",
+                host.id
+            );
         }
-        ensure!(running.is_empty(), "tasks run nowhere: {running:?}");
+        ensure!(
+            Check::EnginesMatchStore,
+            running.is_empty(),
+            "tasks run nowhere: {running:?}"
+        );
         Ok(())
     }
 }
 
 fn wrong(error: impl std::fmt::Display) -> Violation {
-    Violation(error.to_string())
+    Violation::error(error.to_string())
 }
 
 /// The underlay address of a host.

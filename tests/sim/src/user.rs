@@ -332,7 +332,11 @@ fn remove_network(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
     }
 }
 
-fn set_availability(tx: &mut Tx<'_>, group: &Group, dice: &mut Dice) -> Result<(), ControlError> {
+pub(super) fn set_availability(
+    tx: &mut Tx<'_>,
+    group: &Group,
+    dice: &mut Dice,
+) -> Result<(), ControlError> {
     let nodes: Vec<Node> = tx.nodes().map(|n| Node::clone(n)).collect();
     let Some(mut node) = dice.pick(&nodes) else {
         return Ok(());

@@ -1,147 +1,161 @@
-//! Checks the simulator itself: faults are planted in the code, one at a time. The simulator has to
-//! find each of them, with no more seeds than in an ordinary run.
+//! Checks the simulator itself: faults are planted in the code, one at a time. The check that is
+//! named for a fault has to find it, with no more seeds than in an ordinary run.
+//!
+//! `ORCH_SIM_FAULTS` selects faults by their names, with commas between them.
 
-use std::panic::{self, AssertUnwindSafe};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
-use std::time::Instant;
+use std::panic;
 
 use orch_core::planted::{self, Fault};
-use orch_sim::{self as sim, Options, Violation};
+use orch_sim::{self as sim, Check, Options, Violation, Workload, disaster};
 
 /// The system's allocator would take an eighth of the time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Largest number of seeds that are tried for each fault. With at least one of them, the fault has
-/// to cause a violation.
+/// The last seed that is tried.
 const SEEDS: u64 = 300;
-/// The faults that [`sim::disaster`] has to find.
-const DISASTERS: [Fault; 4] = [
-    Fault::TrustOlderRecord,
-    Fault::DeleteWithoutSource,
-    Fault::RestoreRecordedSnapshot,
-    Fault::StopDuringBackup,
-];
-/// The faults that [`sim::disaster::lease`] has to find.
-const LEASES: [Fault; 3] = [
-    Fault::RenewRevokedLease,
-    Fault::AssumeLeaseEnforced,
-    Fault::IgnoreClockDrift,
-];
-/// The faults that [`sim::disaster::rehearsal`] has to find, each with the words of its check.
-const REHEARSALS: [(Fault, &str); 5] = [
-    (Fault::KeepWriter, "another cluster's snapshot"),
-    (Fault::ExpireNamedSnapshot, "that a restore names"),
-    (Fault::RecoverOnlyRecords, "passes over the saved volume"),
-    (Fault::TrustPartialListing, "an older snapshot"),
-    (Fault::OrderSnapshotsByClock, "an older snapshot"),
-];
 
-/// Seeds to try first, for the faults that few seeds find. They only save time: if a change of the
-/// simulator outdates one, the search finds another, and prints it.
-const KNOWN_SEEDS: &[(Fault, u64)] = &[
-    (Fault::AnswerBeforeSync, 6),
-    (Fault::DecideTooEarly, 18),
-    (Fault::ReuseAddress, 22),
-    (Fault::ForgetVote, 24),
-    (Fault::ForgetCommitted, 37),
-    (Fault::ReuseMember, 41),
-    (Fault::SkipQuorum, 8),
-    (Fault::TearBatch, 20),
-    (Fault::RepeatRun, 7),
-    (Fault::MoveBackAndForth, 13),
-    (Fault::FailBeforeExit, 9),
-    (Fault::CopyWhileWriting, 8),
-    (Fault::StartDuringFinalPass, 154),
-    (Fault::DeleteSourceEarly, 16),
-    (Fault::IgnoreMarker, 10),
-    (Fault::KeepLostHolder, 43),
-    (Fault::StopDuringBackup, 11),
-    (Fault::LeaveGroup, 21),
-    (Fault::RestoreRecordedSnapshot, 14),
-    (Fault::KeepWriter, 28),
-];
+#[derive(Debug, Clone, Copy)]
+enum Simulation {
+    Raft,
+    Pressure,
+    Shop,
+    Disaster,
+    Sleep,
+    Lease,
+    Rehearsal,
+}
 
-/// Runs the simulation of a seed, and returns the violation that it found, if any. Any panic counts
-/// as a violation too, because the raft crate panics when its own checks fail.
-fn violated(fault: Fault, seed: u64) -> Option<String> {
-    if let Some((_, check)) = REHEARSALS.iter().find(|(known, _)| *known == fault) {
-        let Violation(words) = sim::disaster::rehearsal::run(seed).err()?;
-        return words.contains(check).then_some(words);
-    }
-    let run = AssertUnwindSafe(|| {
-        if matches!(fault, Fault::SleepUnconfirmed | Fault::IgnoreHeldPacket) {
-            return sim::disaster::sleep::run(seed);
+#[derive(Debug)]
+struct Case {
+    fault: Fault,
+    simulation: Simulation,
+    check: Check,
+    /// The seed to try first. It only saves time: if a change outdates it, the search finds
+    /// another, and prints it.
+    seed: u64,
+}
+
+macro_rules! cases {
+    ($($fault:ident: $simulation:ident, $check:ident, $seed:literal;)+) => {
+        &[$(Case {
+            fault: Fault::$fault,
+            simulation: Simulation::$simulation,
+            check: Check::$check,
+            seed: $seed,
+        }),+]
+    };
+}
+
+const CASES: &[Case] = cases! {
+    AnswerBeforeSync: Raft, AcknowledgedIsOnDisk, 1;
+    DecideTooEarly: Raft, TaskTransition, 9;
+    ReadUnconfirmed: Raft, ReadIsCurrent, 1;
+    ReuseAddress: Raft, UniqueAddress, 2;
+    StartBesideStopping: Raft, PredecessorStopped, 1;
+    RunAgain: Raft, TaskRunsOnce, 1;
+    KeepBackends: Raft, Backends, 1;
+    LoseChange: Raft, TasksStop, 1;
+    ForgetVote: Raft, OneLeaderPerTerm, 3;
+    ForgetCommitted: Raft, OneLeaderPerTerm, 181;
+    ReuseMember: Raft, FreshMemberId, 8;
+    SkipQuorum: Raft, QuorumStays, 3;
+    TrustCrashLoop: Raft, QuorumWithoutCrashLoop, 13;
+    LeadOn: Raft, TaskTransition, 3;
+    OverlookChange: Raft, TasksRun, 13;
+    TearBatch: Raft, CommittedIsOnDisk, 1;
+    RepeatRun: Raft, RunStartsOnce, 1;
+    MoveBackAndForth: Raft, MovesAreBounded, 1;
+    RelieveWithoutLabel: Pressure, ReliefIsAllowed, 1;
+    LeaveData: Raft, TaskStaysWithData, 2;
+    FailOverEarly: Raft, OutlastsShortOutage, 2;
+    FailBeforeExit: Raft, PredecessorExited, 1;
+    CopyWhileWriting: Raft, SeesAllWrites, 6;
+    StartDuringFinalPass: Raft, SeesAllWrites, 1;
+    DeleteSourceEarly: Raft, MoveSourceStays, 6;
+    IgnoreMarker: Raft, SeesAllWrites, 1;
+    KeepLostHolder: Raft, FloatingIpHasHolder, 1;
+    LeaveGroup: Raft, GroupSharesNode, 1;
+    RenewUnconfirmed: Shop, ExpiredLeaseIsSilent, 1;
+    KeepEarlierPrimary: Shop, LatestClaimWins, 1;
+    SleepUnconfirmed: Shop, SleepCutsNoClient, 2;
+    IgnoreHeldPacket: Shop, HeldPacketIsAnswered, 1;
+    TrustOlderRecord: Disaster, SeesAllWrites, 2;
+    DeleteWithoutSource: Disaster, DeletionKeepsLastCopy, 3;
+    RestoreRecordedSnapshot: Disaster, RestoresNewestSnapshot, 14;
+    StopDuringBackup: Disaster, BackupOutlastsDrain, 11;
+    SleepUnconfirmed: Sleep, SleepCutsNoClient, 2;
+    IgnoreHeldPacket: Sleep, HeldPacketIsAnswered, 1;
+    RenewRevokedLease: Lease, LossIsReported, 2;
+    AssumeLeaseEnforced: Lease, LossIsReported, 3;
+    IgnoreClockDrift: Lease, LossIsReported, 2;
+    KeepWriter: Rehearsal, RetentionKeepsForeign, 38;
+    ExpireNamedSnapshot: Rehearsal, RetentionKeepsNamed, 1;
+    RecoverOnlyRecords: Rehearsal, RecoveryIsComplete, 1;
+    TrustPartialListing: Rehearsal, RestoresNewestSnapshot, 5;
+    OrderSnapshotsByClock: Rehearsal, RestoresNewestSnapshot, 1;
+};
+
+impl Simulation {
+    fn run(self, seed: u64) -> Result<(), Violation> {
+        let with_raft = |workload| {
+            sim::run(Options {
+                workload,
+                ..Options::of_seed(seed)
+            })
+            .map(drop)
+        };
+        match self {
+            Self::Raft => with_raft(Workload::Random),
+            Self::Pressure => with_raft(Workload::Pressure),
+            Self::Shop => with_raft(Workload::Shop),
+            Self::Disaster => disaster::run(seed),
+            Self::Sleep => disaster::sleep::run(seed),
+            Self::Lease => disaster::lease::run(seed),
+            Self::Rehearsal => disaster::rehearsal::run(seed),
         }
-        if LEASES.contains(&fault) {
-            return sim::disaster::lease::run(seed);
-        }
-        if DISASTERS.contains(&fault) {
-            return sim::disaster::run(seed);
-        }
-        sim::run(Options::of_seed(seed)).map(drop)
-    });
-    match panic::catch_unwind(run) {
-        Ok(Ok(_)) => None,
-        Ok(Err(Violation(words))) => Some(words),
-        Err(panic) => Some(match panic.downcast_ref::<String>() {
-            Some(words) => format!("raft: {words}"),
-            None => "raft panics".to_owned(),
-        }),
     }
 }
 
-/// Looks for a seed with which a planted fault causes a violation. Returns the seed and the
-/// violation. If several threads find such a seed at the same time, returns the lowest one.
-fn found(fault: Fault) -> Option<(u64, String)> {
-    let known = KNOWN_SEEDS.iter().find(|(known, _)| *known == fault);
-    if let Some(&(_, seed)) = known {
-        planted::plant(Some(fault));
-        if let Some(words) = violated(fault, seed) {
-            return Some((seed, words));
-        }
+impl Case {
+    /// Whether the named check fails with the fault. A new seed must also pass it without the
+    /// fault. Another violation does not count, nor does a panic of the raft crate.
+    fn is_found_with(&self, seed: u64) -> bool {
+        let fails = |fault| {
+            planted::plant(fault);
+            let outcome = panic::catch_unwind(|| self.simulation.run(seed));
+            matches!(outcome, Ok(Err(violation)) if violation.check == self.check)
+        };
+        fails(Some(self.fault)) && (seed == self.seed || !fails(None))
     }
-    let (next, done) = (AtomicU64::new(1), AtomicBool::new(false));
-    let work = || {
-        planted::plant(Some(fault));
-        while !done.load(Ordering::Relaxed) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed > SEEDS {
-                break;
-            }
-            if let Some(words) = violated(fault, seed) {
-                done.store(true, Ordering::Relaxed);
-                return Some((seed, words));
-            }
-        }
-        None
-    };
-    let threads = thread::available_parallelism().map_or(1, usize::from);
-    thread::scope(|scope| {
-        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        let found = workers.into_iter().filter_map(|w| w.join().ok().flatten());
-        found.min_by_key(|(seed, _)| *seed)
-    })
 }
 
 #[test]
-fn simulator_finds_each_bug_of_a_list_that_is_deliberately_built_into_orchds_logic() {
-    // Switches off the usual output of a panic. Here, panics are expected and caught.
-    panic::set_hook(Box::new(|_| {}));
+fn each_planted_bug_has_a_check() {
+    for fault in Fault::ALL {
+        assert!(CASES.iter().any(|case| case.fault == fault), "{fault:?}");
+    }
+}
+
+#[test]
+fn each_planted_bug_is_found_by_its_check() {
+    let mut cases = Vec::from_iter(CASES);
+    if let Ok(names) = std::env::var("ORCH_SIM_FAULTS") {
+        cases.retain(|case| {
+            names
+                .split(',')
+                .any(|name| name == format!("{:?}", case.fault))
+        });
+        assert!(!cases.is_empty(), "no planted bug is named {names}");
+    }
     let mut missed = Vec::new();
-    for fault in Fault::ALL.into_iter().rev() {
-        let begun = Instant::now();
-        let found = found(fault);
-        let took = begun.elapsed().as_secs();
-        match found {
-            Some((seed, words)) => {
-                let first = words.lines().next().unwrap_or_default();
-                println!("{fault:?}: seed {seed}, {took} s: {first}");
-            }
-            None => missed.push(fault),
+    for case in cases {
+        let mut seeds = [case.seed].into_iter().chain(1..=SEEDS);
+        match seeds.find(|seed| case.is_found_with(*seed)) {
+            Some(seed) if seed == case.seed => println!("{case:?}"),
+            Some(seed) => println!("{case:?} is outdated: record seed {seed}"),
+            None => missed.push(case),
         }
     }
-    drop(panic::take_hook());
-    assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:?}");
+    assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:#?}");
 }

@@ -3,7 +3,7 @@
 //!
 //! - `ORCH_SIM_SEED`: the first seed.
 //! - `ORCH_SIM_SEEDS`: the number of seeds.
-//! - `ORCH_SIM_MINUTES`: the time for which seeds are run, instead of a certain number.
+//! - `ORCH_SIM_MINUTES`: the time for which further seeds are run.
 //! - `ORCH_SIM_TRACE`: the number of events to print for a seed that fails.
 
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use orch_sim::scale::{self, Size};
-use orch_sim::{self as sim, Options, Report, Violation};
+use orch_sim::{self as sim, Coverage, Options, Report, Violation};
 
 /// The system's allocator would take an eighth of the time.
 #[global_allocator]
@@ -21,7 +21,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SEEDS: u64 = 300;
 /// A plain `cargo test` runs fewer seeds, because its build is not optimised. Only the build of
 /// `cargo xtask` has the feature `planted`.
-const DEFAULT_SEEDS: u64 = if cfg!(feature = "planted") { SEEDS } else { 10 };
+const IS_FULL: bool = cfg!(feature = "planted");
+const DEFAULT_SEEDS: u64 = if IS_FULL { SEEDS } else { 10 };
 /// The number of voters that the largest raft group must have if at least [`SEEDS`] seeds are run.
 /// With any other number the test fails, so that large groups are sure to be tested.
 const MOST_VOTERS: usize = 7;
@@ -31,7 +32,7 @@ const DISASTER_EVERY: u64 = 3;
 /// Number of events to print for a seed that fails.
 const TRACE: usize = 60;
 /// Number of seeds that are run twice, to check that the seed is the only source of randomness.
-const SEEDS_TWICE: u64 = 10;
+const SEEDS_TWICE: u64 = if IS_FULL { 10 } else { 1 };
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable)
@@ -47,12 +48,14 @@ struct Tally {
     terms: usize,
     managers: usize,
     voters: usize,
+    coverage: Coverage,
     violations: Vec<(u64, Violation)>,
 }
 
 impl Tally {
     fn add(&mut self, seed: u64, outcome: Result<Report, Violation>) {
         self.runs += 1;
+        self.coverage.collect();
         match outcome {
             Ok(report) => {
                 self.entries += report.entries;
@@ -65,8 +68,8 @@ impl Tally {
     }
 }
 
-/// Runs simulations on all processors, with the seeds from `first` on. Runs `count` of them or, if
-/// `time` is given, as many as can begin within that time.
+/// Runs simulations on all processors, with the seeds from `first` on. Runs `count` of them, and
+/// more until `time` is over.
 fn run_all(first: u64, count: u64, time: Option<Duration>) -> Tally {
     let next = AtomicU64::new(first);
     let end = time.map(|time| Instant::now() + time);
@@ -74,14 +77,12 @@ fn run_all(first: u64, count: u64, time: Option<Duration>) -> Tally {
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            let over = match end {
-                Some(end) => Instant::now() >= end,
-                None => seed >= first + count,
-            };
-            if over {
+            if seed >= first + count && end.is_none_or(|end| Instant::now() >= end) {
                 return;
             }
             let disaster = match seed % DISASTER_EVERY {
+                // Without optimisation, each kind runs only once.
+                _ if !IS_FULL && seed >= first + DISASTER_EVERY => Ok(()),
                 0 => sim::disaster::run(seed).and_then(|()| sim::disaster::rehearsal::run(seed)),
                 1 => sim::disaster::sleep::run(seed),
                 _ => sim::disaster::lease::run(seed),
@@ -111,6 +112,7 @@ fn simulated_clusters_keep_their_invariants_and_settle_once_the_faults_have_ende
         terms,
         managers,
         voters,
+        coverage,
         mut violations,
     } = tally;
     println!(
@@ -119,9 +121,15 @@ fn simulated_clusters_keep_their_invariants_and_settle_once_the_faults_have_ende
     if let (Some(seed), 1) = (first, runs) {
         println!("{:?}", sim::run(Options::of_seed(seed)));
     }
+    if runs > 1 {
+        print!("{coverage}");
+    }
     violations.sort_by_key(|(seed, _)| *seed);
-    for (seed, Violation(words)) in &violations {
-        println!("seed {seed}: {}", words.lines().next().unwrap_or_default());
+    for (seed, Violation { check, words }) in &violations {
+        println!(
+            "seed {seed}: {check:?}: {}",
+            words.lines().next().unwrap_or_default()
+        );
     }
     if let Some((seed, violation)) = violations.first() {
         // Runs the seed again, this time with a trace of the events before the violation.
@@ -136,13 +144,19 @@ fn simulated_clusters_keep_their_invariants_and_settle_once_the_faults_have_ende
         );
     }
     assert!(runs < SEEDS || voters == MOST_VOTERS, "{voters}");
+    let unused = coverage.unused_checks();
+    assert!(
+        runs < SEEDS || unused.is_empty(),
+        "these checks never applied in {runs} runs: {unused:?}"
+    );
 }
 
 #[test]
 fn messages_to_a_host_stay_below_200_kb_unless_it_needs_its_whole_assignment() {
+    let hosts = if IS_FULL { 1_000 } else { 100 };
     let size = Size {
-        hosts: 1_000,
-        tasks: 3_000,
+        hosts,
+        tasks: if IS_FULL { 3_000 } else { 300 },
     };
     for chapter in scale::play(size, 1).expect("no violation") {
         println!("{chapter:?}");

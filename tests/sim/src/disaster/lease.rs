@@ -19,7 +19,7 @@ use orch_core::time::Timestamp;
 use orch_core::volume_lifecycle::{self, LeaseTimer};
 
 use super::{Cluster, HOSTS, REST_LIMIT, UNREST};
-use crate::{Violation, ensure};
+use crate::{Check, Violation, ensure};
 
 const MAX_LOSS: Duration = Duration::from_secs(130);
 
@@ -130,7 +130,11 @@ impl Leasing {
             let is_accepted = self
                 .cluster
                 .write(|tx| control::update_service(tx, id, version, spec))?;
-            ensure!(is_accepted, "the labels of automatic recovery are refused");
+            ensure!(
+                Check::NoError,
+                is_accepted,
+                "the labels of automatic recovery are refused"
+            );
         }
         Ok(())
     }
@@ -177,9 +181,10 @@ impl Leasing {
             }
         }
         let volumes = Vec::from_iter(self.cluster.state.volumes());
-        Err(Violation(format!(
-            "waiting in vain for {goal}: {volumes:#?}"
-        )))
+        Err(Violation::new(
+            Check::ServicesRecover,
+            format!("waiting in vain for {goal}: {volumes:#?}"),
+        ))
     }
 
     fn step(&mut self) -> Result<(), Violation> {
@@ -257,20 +262,24 @@ impl Leasing {
         for task in host.running() {
             let deadline = self.holders[index].deadlines.get(task);
             for name in host.mounts.get(task).into_iter().flatten().cloned() {
-                if deadline.is_some_and(|deadline| *deadline <= now) {
-                    self.cluster.silenced.insert((index, name));
-                    continue;
-                }
+                let is_silenced = deadline.is_some_and(|deadline| *deadline <= now);
                 let copy = host
                     .disk
                     .0
                     .get(&name)
                     .and_then(|own| own.id_in_place().cloned());
+                let is_replaced =
+                    copy.is_some_and(|copy| self.replaced.contains(&(name.clone(), copy)));
                 ensure!(
-                    copy.is_none_or(|copy| !self.replaced.contains(&(name.clone(), copy))),
+                    Check::ReplacedCopyIsSilent.given(is_replaced),
+                    is_silenced,
                     "a replaced copy of {name} acknowledges a write"
                 );
-                written.push(name);
+                if is_silenced {
+                    self.cluster.silenced.insert((index, name));
+                } else {
+                    written.push(name);
+                }
             }
         }
         written
@@ -294,11 +303,14 @@ impl Leasing {
         let current = record.and_then(|record| Some(&record.current.as_ref()?.id));
         let restored = copies.find(|(id, _)| current == Some(id));
         let Some(head) = restored.map(|(_, copy)| copy.head) else {
-            return Err(Violation(format!("no host has the copy of {record:#?}")));
+            return Err(Violation::error(format!(
+                "no host has the copy of {record:#?}"
+            )));
         };
         let began_at = old.timeline().map(|timeline| timeline.began_at);
         for (write, time) in &self.acknowledged[name] {
             ensure!(
+                Check::LossIsReported,
                 Some(*time) < began_at
                     || (loss.from..=loss.until).contains(time)
                     || history.volumes[name].contains(head, *write),
@@ -306,6 +318,7 @@ impl Leasing {
             );
         }
         ensure!(
+            Check::LossIsLimited,
             loss.until.since(loss.from) <= MAX_LOSS,
             "{loss:?} is over the limit"
         );

@@ -9,6 +9,7 @@
 //! - A restore takes the newest snapshot, and a drain stops no task during its backup.
 //! - In the end, `volume recover --all` brings every service back, and no operation is left.
 
+mod drain;
 pub mod lease;
 mod recover;
 pub mod rehearsal;
@@ -24,22 +25,20 @@ use orch_core::control::{self, ControlError};
 use orch_core::dispatch::{self, Finding, Publication, SessionSender};
 use orch_core::ids::{CopyId, NodeId};
 use orch_core::level::Level;
+use orch_core::objects::HostVolumes;
 use orch_core::objects::node::{Availability, Role};
-use orch_core::objects::operation::{OperationKind, Phase};
-use orch_core::objects::options::volumes::Policy;
-use orch_core::objects::{HostVolumes, Task};
-use orch_core::orchestrate::is_up_to_date;
+use orch_core::objects::operation::OperationKind;
 use orch_core::reconcile::Reconciler;
 use orch_core::store::{Change, Entropy, State, Tx};
 use orch_core::time::Timestamp;
-use orch_core::volume_binding::{Binding, awaited_nodes};
+use orch_core::volume_binding::awaited_nodes;
 use orch_core::volume_lifecycle;
 
 use super::dice::Dice;
 use super::host::{Host, Wish};
 use super::intent::{description, founding};
 use super::storage::{Daemon, History};
-use super::{Violation, ensure};
+use super::{Check, Excuse, Violation, ensure};
 
 const HOSTS: u8 = 4;
 const STEP: Duration = Duration::from_millis(500);
@@ -161,22 +160,22 @@ impl Cluster {
             }
             self.commit(changes)?;
         }
-        Err(Violation("the leader never rests".to_owned()))
+        Err(Violation::error("the leader never rests".to_owned()))
     }
 
     fn commit(&mut self, changes: Vec<Change>) -> Result<(), Violation> {
         let before = self.state.clone();
         let applied = self.state.apply(before.version() + 1, changes);
-        applied.map_err(|error| Violation(error.to_string()))?;
+        applied.map_err(|error| Violation::error(error.to_string()))?;
         let is_asleep = self
             .state
             .sleep_groups()
             .any(|group| group.phase.is_stopped());
-        for change in self.state.changed_tasks(&before) {
-            if let Some((old, new)) = change.old.zip(change.new) {
-                let is_stopped = old.is_serving() && new.is_leaving() && !is_asleep;
+        for old in before.tasks().filter(|task| task.is_serving()) {
+            if let Some(new) = self.state.task(&old.id) {
                 ensure!(
-                    !is_stopped || !must_keep_running(&self.state, new),
+                    Check::BackupOutlastsDrain.given(drain::must_keep_running(&self.state, new)),
+                    !new.is_leaving() || Excuse::Asleep.given(is_asleep),
                     "a drain stops a task during its backup: {new:#?}"
                 );
             }
@@ -202,7 +201,7 @@ impl Cluster {
 
     /// Sends a host its next message, and checks that it then has its whole assignment.
     fn send_assignment(&mut self, index: usize) -> Result<Vec<Wish>, Violation> {
-        let unsent = |error: dispatch::EncodeError| Violation(error.to_string());
+        let unsent = |error: dispatch::EncodeError| Violation::error(error.to_string());
         let (host, sender) = (
             &mut self.hosts[index],
             self.senders.entry(index).or_default(),
@@ -217,12 +216,13 @@ impl Cluster {
         };
         let wishes = host
             .receive(&message)
-            .map_err(|error| Violation(error.to_string()))?;
+            .map_err(|error| Violation::error(error.to_string()))?;
         let whole = dispatch::assignment(&self.state, &host.id).unwrap_or_default();
         let is_same = host
             .assignment()
             .is_some_and(|known| known.same_content(&whole));
         ensure!(
+            Check::AssignmentArrives,
             is_same,
             "{} decoded another assignment than its own",
             host.id
@@ -326,7 +326,9 @@ impl Cluster {
         let is_first = timeline.is_some_and(|timeline| self.timelines.insert(timeline));
         let is_excused = is_first || self.uncertain.contains(name);
         ensure!(
-            is_current || (self.history.of(name).is_replaced && is_excused),
+            Check::SeesAllWrites,
+            is_current
+                || Excuse::ReplacedByUser.given(self.history.of(name).is_replaced && is_excused),
             "a task on {} misses writes to {name}: {directory:#?} {:#?}",
             host.id,
             self.state.volume(name)
@@ -405,7 +407,7 @@ impl Cluster {
         line.push(self.dice.number(0..=u64::MAX));
         self.history.repository.line = line;
         let applied = backup.apply(self.state.version() + 1, Vec::new());
-        applied.map_err(|error| Violation(error.to_string()))?;
+        applied.map_err(|error| Violation::error(error.to_string()))?;
         (self.state, self.reconciler) = (backup, Reconciler::default());
         self.connected.clear();
         self.publication = Publication::default();
@@ -413,7 +415,7 @@ impl Cluster {
         let address = (self.hosts[0].address, 2377).into();
         let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);
         let forced = control::force_new_cluster(&mut tx, &manager, 1, address);
-        forced.map_err(|error| Violation(error.to_string()))?;
+        forced.map_err(|error| Violation::error(error.to_string()))?;
         let changes = tx.into_changes();
         self.commit(changes)?;
         self.note_uncertainty();
@@ -437,6 +439,7 @@ impl Cluster {
 
     /// Steps until every service runs. A user recovers what is lost.
     fn rest(&mut self) -> Result<(), Violation> {
+        Check::ServicesRecover.count();
         let mut calm_steps = 0;
         for step in 1..=REST_LIMIT {
             self.step()?;
@@ -450,9 +453,10 @@ impl Cluster {
         }
         let tasks = Vec::from_iter(self.state.tasks().filter(|task| task.is_wanted()));
         let volumes = Vec::from_iter(self.state.volumes());
-        Err(Violation(format!(
-            "the services do not come back: {tasks:#?} {volumes:#?}"
-        )))
+        Err(Violation::new(
+            Check::ServicesRecover,
+            format!("the services do not come back: {tasks:#?} {volumes:#?}"),
+        ))
     }
 
     fn is_at_rest(&self) -> bool {
@@ -467,23 +471,4 @@ impl Cluster {
                 .all(|volume| volume.is_present() && !volume.is_unverified)
             && operations.all(|operation| operation.kind() == OperationKind::Backup)
     }
-}
-
-/// Whether a task can move once its backup has ended, and nothing else needs it stopped.
-fn must_keep_running(state: &State, task: &Task) -> bool {
-    let binding = Binding::of(state, task);
-    let is_backed_up = binding.operation().is_some_and(|operation| {
-        operation.kind() == OperationKind::Backup && operation.phase == Phase::Preparing
-    });
-    let service = task.service().and_then(|id| state.service(id));
-    let node = task.node.as_ref().and_then(|id| state.node(id));
-    is_backed_up
-        && task.node.as_ref() == binding.owner()
-        && binding
-            .volumes()
-            .iter()
-            .all(|own| own.policy == Policy::Move)
-        && service.is_some_and(|service| is_up_to_date(service, task))
-        && node.is_some_and(|node| node.spec.availability == Availability::Drain)
-        && state.nodes().any(|other| other.is_open())
 }

@@ -10,14 +10,14 @@ use orch_core::volume_lifecycle::recovery_plan::Plan;
 
 use super::Cluster;
 use crate::user::volumes::REPOSITORY;
-use crate::{Violation, ensure};
+use crate::{Check, Violation, ensure};
 
 impl Cluster {
     fn read_repository(&mut self) -> Result<[Contents; 1], Violation> {
         Ok([Contents {
             secret: REPOSITORY.to_owned(),
             location: read_repository(&self.state, REPOSITORY)
-                .map_err(Violation)?
+                .map_err(Violation::error)?
                 .location(),
             catalog: self.history.repository.read(&mut self.dice),
         }])
@@ -93,9 +93,9 @@ impl Cluster {
         {
             let name = &saved.volume;
             ensure!(
-                name.is_empty()
-                    || self.state.volume(name).is_some()
-                    || plan.sources.contains_key(name),
+                Check::RecoveryIsComplete
+                    .given(!name.is_empty() && self.state.volume(name).is_none()),
+                plan.sources.contains_key(name),
                 "a recovery passes over the saved volume {name}: {:#?}",
                 plan.skipped
             );

@@ -6,9 +6,10 @@
 
 use orch_core::control::{self, VolumeCommand};
 
-use super::{Cluster, ClusterBackup, user};
+use super::{Cluster, ClusterBackup};
 use crate::Violation;
 use crate::host::Host;
+use crate::user::volumes;
 
 const KEEP: (&str, &str) = ("orch.volumes.backup.keep", "last=1");
 /// Long enough for a few scheduled backups.
@@ -20,7 +21,7 @@ pub fn run(seed: u64) -> Result<(), Violation> {
     production.deploy(&[KEEP])?;
     production.rest()?;
     let early = production.backup();
-    let uploads = user::spec("uploads", &["tracked-uploads"], "pause");
+    let uploads = volumes::spec("uploads", &["tracked-uploads"], "pause");
     production.write(|tx| control::create_service(tx, uploads))?;
     production.rest()?;
     (

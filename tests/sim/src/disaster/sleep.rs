@@ -13,7 +13,7 @@ use orch_core::objects::{SleepGroup, SleepPhase};
 use orch_core::sleep::{Activity, ActivityReport, Sleeper, WAKE_TIMEOUT, unready_service};
 
 use super::{Cluster, HOSTS, STEP, UNREST};
-use crate::{Violation, ensure};
+use crate::{Check, Violation, ensure};
 
 const NAME: &str = "shop";
 
@@ -93,9 +93,8 @@ impl Sleeping {
             Ok(())
         })?;
         ensure!(
-            was_stopped
-                || !self.group().phase.is_stopped()
-                || !self.gates.iter().any(|gate| gate.is_open),
+            Check::SleepCutsNoClient.given(!was_stopped && self.group().phase.is_stopped()),
+            !self.gates.iter().any(|gate| gate.is_open),
             "a group falls asleep with an outside connection"
         );
         Ok(())
@@ -138,15 +137,18 @@ impl Sleeping {
 
     /// The queue and the start each have their timeout.
     fn answer_clients(&mut self) -> Result<(), Violation> {
+        if self.gates.iter().any(|gate| gate.is_holding) {
+            Check::HeldPacketIsAnswered.count();
+        }
         for _ in 0..2 * WAKE_TIMEOUT.as_millis() / STEP.as_millis() {
             self.step()?;
             if !self.gates.iter().any(|gate| gate.is_holding) {
                 return Ok(());
             }
         }
-        Err(Violation(format!(
-            "a held packet gets no answer: {:#?}",
-            self.group()
-        )))
+        Err(Violation::new(
+            Check::HeldPacketIsAnswered,
+            format!("a held packet gets no answer: {:#?}", self.group()),
+        ))
     }
 }

@@ -4,52 +4,18 @@ use orch_core::consensus::Group;
 use orch_core::control::{self, Command, VolumeCommand};
 use orch_core::objects::node::Availability;
 use orch_core::objects::operation::{Request, RestoreRequest};
-use orch_core::objects::service::ServiceMode;
-use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::volume::CopyStatus;
-use orch_core::objects::{ServiceSpec, TaskSpec};
 use orch_core::store::Tx;
 
 use super::Cluster;
 use crate::Violation;
-use crate::user::{mount, volumes};
+use crate::user::volumes;
 
 /// Name, volumes and consistency of each service.
 const SERVICES: [(&str, &[&str], &str); 2] = [
     ("db", &["tracked-db", "tracked-wal"], "pause"),
     ("kv", &["tracked-kv"], "stop"),
 ];
-
-pub(super) fn spec(name: &str, volumes: &[&str], consistency: &str) -> ServiceSpec {
-    let labels = [
-        ("orch.volumes", "move"),
-        ("orch.volumes.consistency", consistency),
-        ("orch.volumes.backup", "@every 40s"),
-        ("orch.volumes.backup.to", volumes::REPOSITORY),
-    ];
-    let mounts = volumes.iter().map(|volume| {
-        let mut mount = mount(volume);
-        mount.target = format!("/{volume}");
-        mount
-    });
-    ServiceSpec {
-        name: name.to_owned(),
-        labels: labels.map(|(key, value)| (key.into(), value.into())).into(),
-        task: TaskSpec {
-            container: ContainerSpec {
-                image: "image:1".to_owned(),
-                mounts: mounts.collect(),
-                ..ContainerSpec::default()
-            },
-            ..TaskSpec::default()
-        },
-        networks: Vec::new(),
-        mode: ServiceMode::Replicated { replicas: 1 },
-        update: None,
-        rollback: None,
-        endpoint: Default::default(),
-    }
-}
 
 fn set_availability(tx: &mut Tx<'_>, index: usize, availability: Availability) -> Option<()> {
     let node = tx.nodes().nth(index)?.clone();
@@ -62,7 +28,7 @@ impl Cluster {
     pub(super) fn deploy(&mut self, labels: &[(&str, &str)]) -> Result<(), Violation> {
         self.write(volumes::create_repository)?;
         for (name, volumes, consistency) in SERVICES {
-            let mut spec = spec(name, volumes, consistency);
+            let mut spec = volumes::spec(name, volumes, consistency);
             spec.labels.extend(
                 labels
                     .iter()

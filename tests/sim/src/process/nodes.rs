@@ -4,6 +4,8 @@ use orch_core::dispatch::{self, SessionSender};
 use orch_core::ids::NodeId;
 use orch_core::lead::Moment;
 use orch_core::level::Level;
+use orch_core::planted::{self, Fault};
+use orch_core::sleep::ActivityReport;
 use orch_core::usage::NodeSample;
 
 use super::{Process, broken};
@@ -54,6 +56,21 @@ impl Process {
     pub(crate) fn measured(&mut self, node: &NodeId, sample: NodeSample, now: Moment) {
         if let Some(lead) = &mut self.lead {
             lead.measured(node, sample, now);
+        }
+    }
+
+    pub(crate) fn observed(&mut self, node: &NodeId, report: &ActivityReport, now: Moment) {
+        if let Some(lead) = &mut self.lead {
+            lead.observed(node, report, now);
+        }
+    }
+
+    /// Begins the read from which a node's leases are renewed.
+    pub(crate) fn renew(&mut self, tag: u64) {
+        if planted::is(Fault::RenewUnconfirmed) {
+            self.confirmed.push((tag, 0));
+        } else {
+            self.read(tag);
         }
     }
 

@@ -50,7 +50,7 @@ impl Crowd {
             task.status.state == TaskState::Running
         };
         let Some(task) = self.state.tasks().find(running) else {
-            return Err(Violation("no task runs".to_owned()));
+            return Err(Violation::error("no task runs".to_owned()));
         };
         let (id, node) = (task.id.clone(), task.node.clone());
         let index = node.and_then(|node| self.places.get(&node).copied());
@@ -62,7 +62,7 @@ impl Crowd {
 
     pub(super) fn update(&mut self) -> Result<(), Violation> {
         let Some(service) = self.state.services().next() else {
-            return Err(Violation("there is no service".to_owned()));
+            return Err(Violation::error("there is no service".to_owned()));
         };
         let (id, version): (ServiceId, u64) = (service.id.clone(), service.meta.version);
         let mut spec = service.spec.clone();
@@ -86,7 +86,7 @@ impl Crowd {
             .hosts
             .iter()
             .rposition(|host| host.running().next().is_some());
-        let index = index.ok_or_else(|| Violation("no task runs".to_owned()))?;
+        let index = index.ok_or_else(|| Violation::error("no task runs".to_owned()))?;
         self.hosts[index].crash();
         self.lead
             .broken(&self.hosts[index].id, &index.to_string(), self.moment());

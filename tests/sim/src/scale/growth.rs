@@ -33,7 +33,7 @@ pub fn measure(size: Size, rounds: u32) -> Result<Vec<[Duration; CHANGES.len()]>
 impl Crowd {
     fn round(&mut self) -> Result<[Duration; CHANGES.len()], Violation> {
         let network = self.state.network_by_name(&specs::network().name);
-        let network = network.ok_or_else(|| Violation("the network is gone".to_owned()))?;
+        let network = network.ok_or_else(|| Violation::error("the network is gone".to_owned()))?;
         let mut spec = specs::service(u64::MAX, 1, network.id.clone());
         let (id, created) = self.timed(|tx| control::create_service(tx, spec.clone()))?;
         spec.mode = ServiceMode::Replicated { replicas: 2 };

@@ -15,7 +15,7 @@ use orch_core::volume_lifecycle;
 
 use super::growth::replace_spec;
 use super::{Crowd, specs};
-use crate::{Violation, ensure};
+use crate::{Check, Violation, ensure};
 
 /// The changes of each round, in their order.
 pub const CHANGES: [&str; 3] = [
@@ -98,6 +98,7 @@ impl Cluster {
             .filter(|volume| volume.backups.plan.is_some())
             .count() as u64;
         ensure!(
+            Check::NoError,
             scheduled == 1 + others * u64::from(have_volumes),
             "{scheduled} volumes have a schedule"
         );
@@ -124,6 +125,7 @@ impl Cluster {
         let (name, repository) = (self.spec.name.clone(), None);
         let begun = self.run(Command::Volume(VolumeCommand::Backup { name, repository }))?;
         ensure!(
+            Check::NoError,
             self.crowd.state.operations().count() == 1,
             "no backup has begun"
         );

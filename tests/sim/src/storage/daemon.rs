@@ -21,7 +21,7 @@ use super::disk::Copy;
 use super::repository::{RetentionRequest, Saved};
 use crate::dice::Dice;
 use crate::host::Host;
-use crate::{Violation, ensure};
+use crate::{Excuse, Violation, ensure};
 
 /// One step of one host's daemon.
 pub(crate) struct Daemon<'a> {
@@ -134,7 +134,9 @@ impl Daemon<'_> {
         if let Some(Copy { head, .. }) = directory.and_then(|own| own.remove(&copy.id)) {
             let is_removed = (self.history.of(name).removed).contains(&(copy.id.clone(), head));
             ensure!(
-                is_removed || self.history.has_survived(self.hosts, name, head),
+                crate::Check::DeletionKeepsLastCopy,
+                self.history.has_survived(self.hosts, name, head)
+                    || Excuse::RemovedByUser.given(is_removed),
                 "the last copy of write {head} to {name} is deleted: {case:#?} {evidence:#?}"
             );
         }

@@ -11,7 +11,7 @@ use orch_core::snapshots::{Catalog, Chosen, Listed, Retention};
 use orch_core::time::Timestamp;
 
 use crate::dice::Dice;
-use crate::{Violation, ensure};
+use crate::{Check, Excuse, Violation, ensure};
 
 /// The largest error of a node's clock.
 const CLOCK_ERROR: Duration = Duration::from_secs(3 * 24 * 3600);
@@ -88,18 +88,21 @@ impl Repository {
     pub(crate) fn check_default(&self, chosen: &Chosen<'_>) -> Result<(), Violation> {
         let (id, name) = (&chosen.snapshot.id, &chosen.snapshot.volume);
         let taken = self.present().find(|saved| saved.listed.id == *id);
-        let taken = taken.ok_or_else(|| Violation(format!("snapshot {id} does not exist")))?;
+        let taken =
+            taken.ok_or_else(|| Violation::error(format!("snapshot {id} does not exist")))?;
+        let has_foreign = self.present().any(|saved| !self.is_of_line(saved));
+        // Once a user has restored it, it is the volume's data until the next backup.
+        let is_named = |other: &Saved| {
+            other.began_at == taken.began_at && self.named.contains(&other.listed.id)
+        };
+        ensure!(
+            Check::RestoresOwnSnapshot.given(has_foreign),
+            self.is_of_line(taken)
+                || Excuse::ReplacedByUser
+                    .given(!chosen.notes.is_empty() && self.saved.iter().any(is_named)),
+            "a restore takes another cluster's snapshot of {name}: {chosen:#?}"
+        );
         if !self.is_of_line(taken) {
-            // Once a user has restored it, it is the volume's data until the next backup.
-            let mut same_backup = self
-                .saved
-                .iter()
-                .filter(|other| other.began_at == taken.began_at);
-            ensure!(
-                !chosen.notes.is_empty()
-                    && same_backup.any(|own| self.named.contains(&own.listed.id)),
-                "a restore takes another cluster's snapshot of {name}: {chosen:#?}"
-            );
             return Ok(());
         }
         let age = |saved: &Saved| (saved.author.len(), saved.began_at);
@@ -110,7 +113,9 @@ impl Repository {
         let is_offered =
             |other: &Saved| other.volume == *name && notes.contains(&other.listed.id[..8]);
         ensure!(
-            newer.is_empty() || newer.iter().any(|other| is_offered(other)),
+            Check::RestoresNewestSnapshot,
+            newer.is_empty()
+                || Excuse::OlderSnapshotIsNamed.given(newer.iter().any(|other| is_offered(other))),
             "a restore takes an older snapshot of {name} without saying so: {chosen:#?} {newer:#?}"
         );
         Ok(())
@@ -143,6 +148,13 @@ impl Repository {
             let catalog = self.read(dice);
             let expired = request.retention.expired(&catalog, &request.writer, record);
             let (doomed, awaited) = (catalog.with_receipts(&expired), awaited(assignment));
+            for id in awaited {
+                ensure!(
+                    Check::RetentionKeepsNamed,
+                    !doomed.contains(id),
+                    "retention deletes a snapshot that a restore names: {id}"
+                );
+            }
             for saved in self
                 .saved
                 .iter_mut()
@@ -150,14 +162,13 @@ impl Repository {
             {
                 let id = &saved.listed.id;
                 ensure!(
+                    Check::RetentionKeepsForeign,
                     saved.author == self.line,
                     "retention deletes another cluster's snapshot {id}"
                 );
+
                 ensure!(
-                    !awaited.contains(id),
-                    "retention deletes a snapshot that a restore names: {id}"
-                );
-                ensure!(
+                    Check::RetentionKeepsLatest,
                     *id != request.retention.latest,
                     "retention deletes the new snapshot {id}"
                 );

@@ -4,10 +4,12 @@
 use std::time::Duration;
 
 use orch_core::control::{self, ControlError};
+use orch_core::ids::ClusterId;
 use orch_core::level::Level;
 use orch_core::objects::ServiceSpec;
 use orch_core::objects::options::placement::GROUP;
 use orch_core::objects::options::update::CANARY;
+use orch_core::objects::service::ServiceMode;
 use orch_core::store::{State, Tx};
 
 use crate::dice::Dice;
@@ -18,8 +20,37 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(20);
 /// Whether users make requests about schedules, rebalancing and retired addresses. They do in a
 /// quarter of the clusters, chosen by the cluster's id, once the cluster has the current level.
 pub(crate) fn are_used(state: &State) -> bool {
-    let digit = state.cluster().and_then(|c| c.id.as_str().bytes().last());
-    state.level() >= Level::CURRENT && digit.is_some_and(|digit| digit % 4 == 0)
+    state.level() >= Level::CURRENT
+        && state
+            .cluster()
+            .is_some_and(|cluster| are_used_in(&cluster.id))
+}
+
+/// Whether a cluster is one of that quarter.
+pub(crate) fn are_used_in(cluster: &ClusterId) -> bool {
+    cluster
+        .as_str()
+        .bytes()
+        .last()
+        .is_some_and(|digit| digit % 4 == 0)
+}
+
+/// Creates two stateless services. Only one of them allows moves because of memory pressure.
+pub(crate) fn deploy_movable(tx: &mut Tx<'_>) -> Result<(), ControlError> {
+    let fixed = ServiceSpec {
+        labels: Default::default(),
+        mode: ServiceMode::Replicated { replicas: 5 },
+        ..super::volumes::spec("fixed", &[], "pause")
+    };
+    let mut movable = ServiceSpec {
+        name: "movable".to_owned(),
+        ..fixed.clone()
+    };
+    movable
+        .labels
+        .insert("orch.rebalance".to_owned(), "true".to_owned());
+    control::create_service(tx, fixed)?;
+    control::create_service(tx, movable).map(drop)
 }
 
 /// Gives most jobs a schedule, and some services the labels for canaries, rebalancing and a proxy.
@@ -39,7 +70,7 @@ pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
             set("orch.cron.overlap", "replace");
         }
     }
-    if dice.percent(30) {
+    if dice.percent(60) {
         set("orch.rebalance", "true");
     }
     if dice.percent(30) {

@@ -5,7 +5,9 @@ use orch_core::consensus::Group;
 use orch_core::control::{self, Command, ControlError, VolumeCommand};
 use orch_core::level::Level;
 use orch_core::objects::operation::Request;
-use orch_core::objects::{Content, FileKind, FileSpec, Labels, ServiceSpec, Task};
+use orch_core::objects::service::ServiceMode;
+use orch_core::objects::task::ContainerSpec;
+use orch_core::objects::{Content, FileKind, FileSpec, Labels, ServiceSpec, Task, TaskSpec};
 use orch_core::store::{State, Tx};
 
 use crate::dice::Dice;
@@ -88,4 +90,36 @@ pub(super) fn act(
         _ => return Some(super::set_availability(tx, group, dice)),
     };
     Some(control::run(tx, Command::Volume(command), group).map(drop))
+}
+
+/// A service with one replica, whose volumes can move and have a backup schedule.
+pub(crate) fn spec(name: &str, volumes: &[&str], consistency: &str) -> ServiceSpec {
+    let labels = [
+        ("orch.volumes", "move"),
+        ("orch.volumes.consistency", consistency),
+        ("orch.volumes.backup", "@every 40s"),
+        ("orch.volumes.backup.to", REPOSITORY),
+    ];
+    let mounts = volumes.iter().map(|volume| {
+        let mut mount = super::mount(volume);
+        mount.target = format!("/{volume}");
+        mount
+    });
+    ServiceSpec {
+        name: name.to_owned(),
+        labels: labels.map(|(key, value)| (key.into(), value.into())).into(),
+        task: TaskSpec {
+            container: ContainerSpec {
+                image: "image:1".to_owned(),
+                mounts: mounts.collect(),
+                ..ContainerSpec::default()
+            },
+            ..TaskSpec::default()
+        },
+        networks: Vec::new(),
+        mode: ServiceMode::Replicated { replicas: 1 },
+        update: None,
+        rollback: None,
+        endpoint: Default::default(),
+    }
 }

@@ -41,7 +41,7 @@ impl Step {
             | Effect::Ask(_)
             | Effect::Done(..)
             | Effect::Elected(_)
-            | Effect::Reshapes(_)
+            | Effect::Reshapes(..)
             | Effect::Follows
             | Effect::Read(_) => None,
         }

@@ -6,12 +6,15 @@ use orch_core::level::Level;
 use orch_core::objects::node::Role;
 
 use super::ambush::Step;
-use super::{Event, World};
+use super::{Event, ForManager, World};
 use crate::Violation;
 use crate::intent::Intent;
 
 /// Virtual time to wait after the faults end, so that requests that are under way can arrive.
 const CALMING: Duration = Duration::from_secs(2);
+
+/// How long a manager keeps crashing.
+const CRASH_LOOP: Duration = Duration::from_secs(20);
 
 impl World<'_> {
     pub(super) fn fault(&mut self) -> Result<(), Violation> {
@@ -22,7 +25,7 @@ impl World<'_> {
         self.queue.at(next, Event::Fault);
         let index = self.any_host();
         let back = self.now + self.dice.millis(100..=60_000);
-        match self.dice.number(0..=21) {
+        match self.dice.number(0..=22) {
             0..=3 if self.hosts[index].linked => {
                 self.hosts[index].linked = false;
                 self.miss_cut_sessions();
@@ -45,6 +48,7 @@ impl World<'_> {
             15..=16 => self.lie_in_wait(),
             17..=18 => self.elect_in_a_storm()?,
             19..=21 => self.break_engine(index, back),
+            22 => self.begin_crash_loop()?,
             _ => {}
         }
         Ok(())
@@ -141,6 +145,58 @@ impl World<'_> {
             self.queue.at(back, Event::Start(host));
         }
         Ok(())
+    }
+
+    /// Lets a manager end soon after each start for a while. Meanwhile, a user demotes another one.
+    fn begin_crash_loop(&mut self) -> Result<(), Violation> {
+        let mut running = Vec::from_iter(0..self.managers.len());
+        running.retain(|index| self.managers[*index].process.is_some());
+        let (3.., Some(index)) = (running.len(), self.dice.pick(&running)) else {
+            return Ok(());
+        };
+        self.managers[index].crash_loop = Some(self.now..self.now + CRASH_LOOP);
+        running.retain(|other| *other != index);
+        let host = self.managers[self.dice.pick(&running).unwrap_or(index)].host;
+        for _ in 0..5 {
+            let time = self.now + CRASH_LOOP / 2 + self.dice.millis(0..=5000);
+            let demotion = Intent::Demote(self.hosts[host].id.clone());
+            self.queue.at(time, Event::Submit(demotion, host, time));
+        }
+        self.crash_again(index, self.managers[index].life)
+    }
+
+    /// Schedules the end of a manager that has just started, if it is in a crash loop.
+    pub(super) fn continue_crash_loop(&mut self, index: usize) {
+        let manager = &self.managers[index];
+        if manager
+            .crash_loop
+            .iter()
+            .any(|period| self.now < period.end)
+        {
+            let end = self.now + self.dice.millis(100..=600);
+            self.queue.at(end, Event::CrashAgain(index, manager.life));
+            // Its host has refused connections until now. Outside of storms, each send shows that.
+            let (id, host) = (manager.id, manager.host);
+            for other in 0..self.managers.len() {
+                if self.is_stormy() && other != index && self.talk(self.managers[other].host, host)
+                {
+                    let life = self.managers[other].life;
+                    self.for_manager(other, life, Duration::ZERO, ForManager::Ended(id));
+                }
+            }
+        }
+    }
+
+    pub(super) fn crash_again(&mut self, index: usize, life: u64) -> Result<(), Violation> {
+        if self.quiet || !self.managers[index].lives(life) {
+            return Ok(());
+        }
+        let (host, back) = (
+            self.managers[index].host,
+            self.now + self.dice.millis(600..=2000),
+        );
+        self.queue.at(back, Event::Start(host));
+        self.kill_daemon(host)
     }
 
     fn pause_manager(&mut self) {

@@ -35,7 +35,9 @@ impl World<'_> {
             }
             // Messages are missing, so the host opens a new session.
             Err(SessionError::Gap { .. }) => self.register_soon(index),
-            Err(error @ SessionError::Nonsense(_)) => return Err(Violation(error.to_string())),
+            Err(error @ SessionError::Nonsense(_)) => {
+                return Err(Violation::error(error.to_string()));
+            }
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_core::consensus::{Batch, Input, Message, MessageType};
+use orch_core::consensus::{self, Batch, Input, Message, MessageType};
 use orch_core::ids::NodeId;
 use orch_core::planted::{self, Fault};
 use orch_core::store::{self, State};
@@ -15,7 +15,7 @@ use crate::disk::Disk;
 use crate::effect::Effect;
 use crate::intent::{Intent, Outcome};
 use crate::manager::Manager;
-use crate::process::{Process, TICK, carried};
+use crate::process::{Process, TICK};
 
 impl World<'_> {
     /// Adds the first member of the raft group.
@@ -61,6 +61,7 @@ impl World<'_> {
             seen: self.now,
             last_message_from: BTreeMap::new(),
             send_scheduled: false,
+            crash_loop: None,
         });
         self.start_manager(self.managers.len() - 1)
     }
@@ -81,6 +82,7 @@ impl World<'_> {
         manager.send_scheduled = false;
         let life = manager.life;
         self.for_manager(index, life, Duration::ZERO, ForManager::Tick);
+        self.continue_crash_loop(index);
         Ok(())
     }
 
@@ -160,7 +162,9 @@ impl World<'_> {
         // because the manager was paused.
         let is_from_user = matches!(
             what,
-            ForManager::Write(Intent::User | Intent::Attach { .. })
+            ForManager::Write(
+                Intent::User | Intent::Shop | Intent::Demote(_) | Intent::Attach { .. }
+            )
         );
         if self.quiet && is_from_user {
             return Ok(());
@@ -199,6 +203,8 @@ impl World<'_> {
             ForManager::Write(intent) => process.submit(intent),
             ForManager::SendAssignments => self.send_assignments(index)?,
             ForManager::Broken(node, session) => process.broken(&node, session, now),
+            ForManager::Observed(node, report) => process.observed(&node, &report, now),
+            ForManager::Renew(tag) => process.renew(tag),
             ForManager::Asked(node, answered) => process.asked(node, answered, now),
         }
         self.work(index, out)
@@ -222,6 +228,7 @@ impl World<'_> {
                 // entry goes into the ledger, which is the simulation's own copy of the committed
                 // log.
                 self.ledger.applied(self.now, index, term, &data)?;
+                self.gates.check(&self.ledger.state)?;
             } else if let Effect::Done(intent, ..) = effect {
                 // The manager has crashed before it could answer. The client only sees that its
                 // connection broke, so it does not know the outcome.
@@ -245,6 +252,7 @@ impl World<'_> {
                 }
                 if self.ledger.applied(self.now, at, term, &data)? {
                     self.running_addresses_are_unique()?;
+                    self.gates.check(&self.ledger.state)?;
                 }
                 self.send_assignments_soon(index, life);
             }
@@ -274,10 +282,7 @@ impl World<'_> {
                     .note(self.now, &format!("manager {index} leads term {term}"));
             }
             Effect::Members => {}
-            Effect::Reshapes(voters) => {
-                self.most_voters = self.most_voters.max(voters.len());
-                self.quorum_stays(index, &voters)?;
-            }
+            Effect::Reshapes(voters, change) => self.quorum_stays(index, voters, change)?,
             Effect::Follows => self.end_sessions(index, life),
             Effect::Read(tag) => self.answer(index, tag)?,
         }
@@ -412,5 +417,11 @@ impl World<'_> {
 }
 
 fn empty_state() -> Result<Vec<u8>, Violation> {
-    store::encode_state(&State::default()).map_err(|e| Violation(format!("encode: {e}")))
+    store::encode_state(&State::default()).map_err(|e| Violation::error(format!("encode: {e}")))
+}
+
+/// Encodes and decodes a message, as happens when a manager sends it to another one.
+fn carried(message: &Message) -> Result<Message, Violation> {
+    let decoded = consensus::encode(message).and_then(|bytes| consensus::decode(&bytes));
+    decoded.map_err(|error| Violation::error(error.to_string()))
 }

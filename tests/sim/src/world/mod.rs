@@ -4,7 +4,9 @@ mod ambush;
 mod faults;
 mod hosts;
 mod managers;
+mod options;
 mod sessions;
+mod shop;
 mod storage;
 mod trace;
 mod watch;
@@ -18,10 +20,12 @@ use orch_core::agent::Action;
 use orch_core::consensus::{Batch, Message};
 use orch_core::control::InitCluster;
 use orch_core::dispatch;
-use orch_core::ids::{NodeId, TaskId};
+use orch_core::ids::{ClusterId, NodeId, TaskId};
+use orch_core::lease::Grants;
 use orch_core::level::Level;
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::cluster::RaftSettings;
+use orch_core::sleep::ActivityReport;
 use orch_core::store::State;
 use orch_core::time::Timestamp;
 
@@ -31,11 +35,16 @@ use super::intent::{Intent, founding};
 use super::ledger::Ledger;
 use super::manager::Manager;
 use super::queue::Queue;
-use super::{Violation, ensure, finally};
+use super::shop::primary::Elected;
+use super::shop::sleep::Gates;
+use super::{Check, Violation, ensure, finally, user};
 use ambush::{Ambush, Step};
+pub use options::{Options, Report, Workload};
 use trace::Trace;
 use watch::Unled;
 
+/// The first seeds have no large cluster, because they also run without optimisation.
+const SMALL_SEEDS: u64 = 10;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Changes of nodes' assignments within this time are sent together.
 const SEND_DELAY: Duration = Duration::from_millis(100);
@@ -47,39 +56,10 @@ const FOUNDING: Duration = Duration::from_secs(3);
 /// Virtual time within which a cluster must come to rest: after the faults, after the return of a
 /// host, and after the removal of all services.
 const REST_LIMIT: Duration = Duration::from_secs(600);
+/// Virtual time in which a leader notices memory pressure, and begins a move.
+const HEAD_START: Duration = Duration::from_secs(25);
 /// How often to check whether the cluster has come to rest.
 const REST_CHECK: Duration = Duration::from_secs(5);
-
-/// The options of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Options {
-    /// The number from which all random decisions of the run follow.
-    pub seed: u64,
-    /// Number of events to print with a violation: those that happened last before it.
-    pub trace: usize,
-}
-
-impl Options {
-    /// The options of an ordinary run, which prints no events with a violation.
-    pub fn of_seed(seed: u64) -> Self {
-        Self { seed, trace: 0 }
-    }
-}
-
-/// The result of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Report {
-    /// Number of committed entries in the raft log at the end of the run.
-    pub entries: u64,
-    /// Hash of all entries and the times at which they were first applied.
-    pub log_hash: u64,
-    /// Number of terms that had a leader.
-    pub terms: usize,
-    /// Number of managers that ever existed.
-    pub managers: usize,
-    /// The number of voters in the largest raft group that a leader has proposed.
-    pub voters: usize,
-}
 
 #[derive(Debug)]
 enum Event {
@@ -97,6 +77,8 @@ enum Event {
     Reconnect(usize, usize),
     /// A host's daemon starts again.
     Start(usize),
+    /// The process of a manager in a crash loop ends. The fields are as for [`Event::Manager`].
+    CrashAgain(usize, u64),
     /// A random host gets the current release of orchd, or the oldest release of this run.
     Install,
     /// A raft message arrives at a manager, even if the manager's process has restarted since it
@@ -126,6 +108,10 @@ enum Event {
     Look(usize, TaskId),
     /// Tasks write to tracked volumes, and daemons work on them.
     Volumes,
+    /// Hosts renew leases, serve the clients of a sleeping stack, and run primary checks.
+    Shop,
+    /// The response to the renewal with this tag arrives.
+    Renewed(u64, Grants),
 }
 
 /// Events of a manager's process.
@@ -152,6 +138,10 @@ enum ForManager {
     /// The leader asked a node whether it is alive. The flag says whether the node answered in
     /// time; a node without a known address counts as answering.
     Asked(NodeId, bool),
+    /// A node reports the clients of sleep groups.
+    Observed(NodeId, ActivityReport),
+    /// A node asks for its leases, by the read with this tag.
+    Renew(u64),
 }
 
 struct World<'t> {
@@ -160,6 +150,9 @@ struct World<'t> {
     dice: Dice,
     queue: Queue<Event>,
     ledger: Ledger,
+    workload: Workload,
+    gates: Gates,
+    elected: Elected,
     history: super::storage::History,
     managers: Vec<Manager>,
     hosts: Vec<Host>,
@@ -187,11 +180,17 @@ struct World<'t> {
 /// Runs one cluster from its founding to the removal of everything.
 pub fn run(options: Options) -> Result<Report, Violation> {
     let mut trace = Trace::new(options.trace);
-    run_traced(options, &mut trace).map_err(|Violation(words)| Violation(format!("{trace}{words}")))
+    run_traced(options, &mut trace)
+        .map_err(|Violation { check, words }| Violation::new(check, format!("{trace}{words}")))
 }
 
 fn run_traced(options: Options, trace: &mut Trace) -> Result<Report, Violation> {
-    let mut world = World::found(options.seed, trace)?;
+    let mut world = World::found(options, trace)?;
+    if world.workload == Workload::Pressure {
+        // Before users ask for a rebalancing, which would move the same tasks.
+        world.submit(Intent::DeployMovable, 0);
+        world.run_until(world.now + HEAD_START)?;
+    }
     world.queue.at(world.now, Event::User);
     world.queue.at(world.now, Event::Read);
     let first = world.now + Duration::from_secs(10);
@@ -201,12 +200,20 @@ fn run_traced(options: Options, trace: &mut Trace) -> Result<Report, Violation> 
     }
     world.queue.at(world.now, Event::Watch);
     world.queue.at(world.now, Event::Volumes);
+    if world.workload == Workload::Shop {
+        world.queue.at(world.now, Event::Shop);
+    }
     world.run_until(world.now + UNREST)?;
 
     let cut_off = world.calm()?;
     world.rest(finally::all_runs_as_asked)?;
     if let Some(host) = cut_off {
         world.heal(host);
+        world.rest(finally::all_runs_as_asked)?;
+    }
+
+    if world.workload == Workload::Shop {
+        world.gates.has_lasting_client = true;
         world.rest(finally::all_runs_as_asked)?;
     }
 
@@ -224,11 +231,14 @@ fn run_traced(options: Options, trace: &mut Trace) -> Result<Report, Violation> 
 impl<'t> World<'t> {
     /// Founds a cluster of 2 to 8 hosts, or sometimes of up to 51. The first host is the first
     /// manager.
-    fn found(seed: u64, trace: &'t mut Trace) -> Result<Self, Violation> {
+    fn found(options: Options, trace: &'t mut Trace) -> Result<Self, Violation> {
         let mut world = Self {
             trace,
             now: Timestamp::default() + Duration::from_secs(1_000_000),
-            dice: Dice::new(seed),
+            dice: Dice::new(options.seed),
+            workload: options.workload,
+            gates: Gates::default(),
+            elected: Elected::default(),
             queue: Queue::default(),
             ledger: Ledger::founded(),
             history: Default::default(),
@@ -247,7 +257,9 @@ impl<'t> World<'t> {
             next_read: 0,
             oldest: Level::CURRENT,
         };
-        if world.dice.percent(30) {
+        // Automatic recovery needs three managers of a recent release.
+        let is_shop = options.workload == Workload::Shop;
+        if options.workload == Workload::Random && world.dice.percent(30) {
             world.oldest = Level::FIRST;
         }
         let id = world.fresh_node();
@@ -257,7 +269,8 @@ impl<'t> World<'t> {
         let init = world.init(id, raft_id, address);
         world.submit(Intent::Found(Box::new(init)), 0);
         world.run_until(world.now + FOUNDING)?;
-        let others = match world.dice.percent(5) {
+        let others = match world.dice.percent(5) && options.seed > SMALL_SEEDS {
+            _ if is_shop => world.dice.number(3..=5),
             true => world.dice.number(10..=50),
             false => world.dice.number(1..=7),
         };
@@ -266,9 +279,10 @@ impl<'t> World<'t> {
             world.submit(Intent::Admit(node), 0);
         }
         world.run_until(world.now + FOUNDING)?;
-        ensure!(world.hosts.len() > 1, "no host could join");
+        ensure!(Check::NoError, world.hosts.len() > 1, "no host could join");
         world.quiet = false;
-        let wanted = world.dice.pick(&[0, 2, 2, 4, 6]).unwrap_or_default();
+        let promotions: &[usize] = if is_shop { &[2, 4] } else { &[0, 2, 2, 4, 6] };
+        let wanted = world.dice.pick(promotions).unwrap_or_default();
         if world.dice.percent(60) {
             world.lie_in_wait_for(Step::Reforms);
         }
@@ -293,7 +307,9 @@ impl<'t> World<'t> {
         self.next_address += 1;
         let levels = [self.oldest, Level::CURRENT];
         let level = self.dice.pick(&levels).unwrap_or_default();
-        self.hosts.push(Host::new(id, address, level));
+        let mut host = Host::new(id, address, level);
+        host.holder.drift = self.dice.pick(&[-10, 0, 10]).unwrap_or_default();
+        self.hosts.push(host);
         self.register_soon(self.hosts.len() - 1);
         address
     }
@@ -337,10 +353,11 @@ impl<'t> World<'t> {
         loop {
             self.run_until(self.now + REST_CHECK)?;
             let rested = at_rest(&self.ledger.state, &self.hosts)
+                .and_then(|()| self.shop_is_at_rest())
                 .and_then(|()| finally::managers_agree(&self.ledger, &self.managers, &self.hosts));
             match rested {
                 Err(violation) if self.now >= limit => return Err(violation),
-                Err(Violation(words)) => self
+                Err(Violation { words, .. }) => self
                     .trace
                     .note(self.now, &format!("not at rest: {words:?}")),
                 Ok(()) => return Ok(()),
@@ -354,12 +371,15 @@ impl<'t> World<'t> {
             Event::User => self.user(),
             Event::Fault => self.fault()?,
             Event::Volumes => self.use_volumes()?,
+            Event::Shop => self.run_shop(),
+            Event::Renewed(tag, grants) => self.renewed(tag, grants),
             Event::Read => self.read(),
             Event::Heal(host) => self.heal(host),
             Event::Reconnect(from, to) => {
                 self.cuts.remove(&(from, to));
             }
             Event::Start(host) => self.start(host)?,
+            Event::CrashAgain(index, life) => self.crash_again(index, life)?,
             Event::Install => self.install_somewhere()?,
             Event::Watch if self.quiet => {}
             Event::Watch => self.watch()?,
@@ -405,7 +425,11 @@ impl<'t> World<'t> {
             for attachment in &task.attachments {
                 for address in &attachment.addresses {
                     let fresh = taken.insert((&attachment.network, address.addr()));
-                    ensure!(fresh, "two containers run with address {address}");
+                    ensure!(
+                        Check::UniqueRunningAddress,
+                        fresh,
+                        "two containers run with address {address}"
+                    );
                 }
             }
         }
@@ -422,7 +446,12 @@ impl<'t> World<'t> {
             },
             ..ClusterSpec::default()
         };
-        let cluster = self.dice.bits();
+        let mut cluster = self.dice.bits();
+        while self.workload == Workload::Pressure
+            && !user::options::are_used_in(&ClusterId::from_random(cluster))
+        {
+            cluster = self.dice.bits();
+        }
         let level = self.hosts[0].level;
         founding(cluster, spec, node, raft_id, (address, level))
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Event, ForManager, World};
+use super::{Event, ForManager, Workload, World};
 use crate::intent::Intent;
 use crate::{floating, memory};
 
@@ -85,7 +85,9 @@ impl World<'_> {
         let there = self.managers[leader].host;
         if alive && self.talk(index, there) {
             let sample = memory::sample(&self.ledger.state, index, host);
-            if let Some((process, sample)) = self.managers[leader].process.as_mut().zip(sample) {
+            if self.workload != Workload::Shop
+                && let Some((process, sample)) = self.managers[leader].process.as_mut().zip(sample)
+            {
                 process.measured(&host.id, sample, now);
             }
             let is_broken = self.now < host.engine_broken_until;

@@ -8,7 +8,7 @@ use orch_core::objects::volume::Fate;
 use super::{Event, World};
 use crate::intent::Intent;
 use crate::storage::Daemon;
-use crate::{Violation, ensure};
+use crate::{Check, Excuse, Violation, ensure};
 
 impl World<'_> {
     /// One step of every host's tasks and daemon.
@@ -20,9 +20,13 @@ impl World<'_> {
         }
         for index in 0..self.hosts.len() {
             let host = &mut self.hosts[index];
-            for name in host.mounted_volumes() {
+            let recoveries = &mut self.ledger.recoveries;
+            for name in recoveries.writable(&self.ledger.state, host, self.now)? {
+                let is_recovered = recoveries.unwritten.remove(&name);
                 ensure!(
-                    self.history.write(host, &name, self.now),
+                    Check::SeesAllWrites,
+                    self.history.write(host, &name, self.now)
+                        || Excuse::Recovered.given(is_recovered),
                     "a task on {} misses writes to {name}: {:#?}",
                     host.id,
                     self.ledger.state.volume(&name)
@@ -96,21 +100,23 @@ impl World<'_> {
     fn no_data_is_lost(&self) -> Result<(), Violation> {
         for (name, writes) in &self.history.volumes {
             ensure!(
-                writes.is_pruned
-                    || self
-                        .history
-                        .has_survived(&self.hosts, name, writes.latest()),
+                Check::LastWriteSurvives,
+                self.history
+                    .has_survived(&self.hosts, name, writes.latest())
+                    || Excuse::PrunedByUser.given(writes.is_pruned),
                 "the last complete copy of {name} is gone"
             );
             let record = self.ledger.state.volume(name);
             let old = record.into_iter().flat_map(|record| &record.old_copies);
-            for copy in old.filter(|copy| copy.fate == Fate::Deleted) {
+            for copy in old {
                 let used = writes.used.get(&copy.place.node);
                 let is_only_source = used.is_some_and(|ids| ids.iter().eq([&copy.id]));
                 let sources = record.into_iter().flat_map(|record| &record.old_copies);
                 let is_alone = sources.filter(|old| old.place == copy.place).count() == 1;
                 ensure!(
-                    !(is_only_source && is_alone),
+                    Check::MoveSourceStays.given(used.is_some_and(|ids| ids.contains(&copy.id))),
+                    copy.fate != Fate::Deleted
+                        || Excuse::RepeatedSource.given(!(is_only_source && is_alone)),
                     "{copy:?} is deleted too early"
                 );
             }

@@ -39,6 +39,7 @@ impl Trace {
                 | Event::Message(..)
                 | Event::Read
                 | Event::Watch
+                | Event::Shop
         );
         if self.kept > 0 && !dull {
             self.note(now, &format!("{event:?}"));

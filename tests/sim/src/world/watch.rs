@@ -5,11 +5,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use orch_core::consensus::MembershipChange;
 use orch_core::time::Timestamp;
 
 use super::{Event, World};
+use crate::manager::Manager;
 use crate::process::Process;
-use crate::{Violation, ensure};
+use crate::{Check, Excuse, Violation, ensure};
 
 /// Time between two checks whether there is a leader.
 const EVERY: Duration = Duration::from_millis(500);
@@ -53,6 +55,9 @@ impl World<'_> {
             // A leader measures silence in ticks, and gets none while it is paused.
             for manager in &mut self.managers {
                 manager.seen = self.now.min(manager.seen + EVERY);
+                if let Some(period) = &mut manager.crash_loop {
+                    period.start = self.now;
+                }
             }
         }
         let mut led = false;
@@ -79,6 +84,7 @@ impl World<'_> {
         self.unled = still.or_else(|| self.enough_together(&voters));
         let waited = self.unled.as_ref().map(|unled| self.now.since(unled.since));
         ensure!(
+            Check::LeaderIsElected.given(waited.is_some()),
             waited.is_none_or(|waited| waited < LEADERLESS),
             "{:?} can talk to each other and have no leader",
             self.unled
@@ -89,25 +95,57 @@ impl World<'_> {
     /// Checks that a change of the raft group's members leaves the group a majority of reachable
     /// voters, as far as the leader can know.
     pub(super) fn quorum_stays(
-        &self,
+        &mut self,
         leader: usize,
-        voters: &BTreeSet<u64>,
+        mut voters: BTreeSet<u64>,
+        change: MembershipChange,
     ) -> Result<(), Violation> {
-        let reached = self.reached_from(leader);
-        let reached: BTreeSet<usize> = reached.into_iter().map(|(index, _)| index).collect();
-        let lately = |index: usize| {
-            let manager = &self.managers[index];
-            // A manager in a crash loop may start, send a message and end between two checks.
-            let last_message = self.managers[leader].last_message_from.get(&manager.id);
-            let last_contact = last_message.map_or(manager.seen, |time| manager.seen.max(*time));
-            reached.contains(&index) || self.now.since(last_contact) < SILENT
+        let removes_voter = matches!(change, MembershipChange::Remove(id) if voters.remove(&id));
+        if let MembershipChange::Promote(id) = change {
+            voters.insert(id);
+        }
+        self.most_voters = self.most_voters.max(voters.len());
+        if self.quiet {
+            return Ok(());
+        }
+        let reached = self.reached_from(leader).into_iter();
+        let reached = BTreeSet::from_iter(reached.map(|(index, _)| self.managers[index].id));
+        let is_recent = |time: &Timestamp| self.now.since(*time) < SILENT;
+        let is_there =
+            |manager: &Manager| reached.contains(&manager.id) || is_recent(&manager.seen);
+        // A manager may start, send a message and end between two checks.
+        let has_sent = |manager: &Manager| {
+            self.managers[leader]
+                .last_message_from
+                .get(&manager.id)
+                .is_some_and(is_recent)
         };
-        let members = (0..self.managers.len()).filter(|i| voters.contains(&self.managers[*i].id));
-        let there = members.filter(|index| !self.managers[*index].gone && lately(*index));
-        let count = there.count();
+        let keeps_crashing = |manager: &Manager| {
+            manager
+                .crash_loop
+                .iter()
+                .any(|period| period.contains(&self.now) && !is_recent(&period.start))
+        };
+        let members = || {
+            self.managers
+                .iter()
+                .filter(|manager| !manager.gone && voters.contains(&manager.id))
+        };
+        let most = |counts: &dyn Fn(&Manager) -> bool| {
+            members().filter(|manager| counts(manager)).count() > voters.len() / 2
+        };
         ensure!(
-            self.quiet || count > voters.len() / 2,
-            "the new voters would be {voters:?}, of which only {count} are reachable"
+            Check::QuorumWithoutCrashLoop.given(removes_voter && members().any(keeps_crashing)),
+            most(&|manager| !keeps_crashing(manager)),
+            "the new voters {voters:?} would need a manager in a crash loop"
+        );
+        ensure!(
+            Check::QuorumStays,
+            most(&is_there)
+                || Excuse::BriefContact.given(
+                    !removes_voter && most(&|manager| is_there(manager) || has_sent(manager))
+                ),
+            "the new voters would be {voters:?}, of which too few are reachable"
         );
         Ok(())
     }

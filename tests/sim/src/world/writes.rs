@@ -11,10 +11,10 @@ use orch_core::objects::node::Role;
 use orch_core::planted::{self, Fault};
 use orch_core::time::Timestamp;
 
-use super::{Event, ForManager, World};
+use super::{Event, ForManager, Workload, World};
 use crate::intent::{Intent, Outcome};
 use crate::process::Process;
-use crate::{Violation, ensure};
+use crate::{Check, Violation, ensure};
 
 /// How long a host looks for the leader, to send a write to it. Writes for which
 /// [`Intent::is_tried_again`] is true have no time limit.
@@ -26,7 +26,9 @@ impl World<'_> {
             return;
         }
         let host = self.any_host();
-        if self.dice.percent(15) {
+        if self.workload == Workload::Shop {
+            self.submit(Intent::Shop, host);
+        } else if self.dice.percent(15) {
             self.attach_or_detach(host);
         } else {
             self.submit(Intent::User, host);
@@ -139,7 +141,7 @@ impl World<'_> {
     }
 
     pub(super) fn look_for_leader(&mut self, intent: Intent, host: usize, deadline: Timestamp) {
-        if self.quiet && matches!(intent, Intent::User) {
+        if self.quiet && matches!(intent, Intent::User | Intent::Shop) {
             return;
         }
         let host = if self.hosts[host].reachable() {
@@ -187,11 +189,12 @@ impl World<'_> {
         match intent {
             // A retry is refused if an earlier attempt founded the cluster. So check the state.
             Intent::Found(_) => ensure!(
+                Check::NoError,
                 self.ledger.state.cluster().is_some(),
                 "the cluster is not founded: {outcome:?}"
             ),
             Intent::Admit(node) => {
-                ensure!(committed, "a host is not admitted: {outcome:?}");
+                ensure!(Check::NoError, committed, "admission fails: {outcome:?}");
                 if self.host_of(&node).is_none() {
                     self.add_host(node);
                 }
@@ -221,18 +224,15 @@ impl World<'_> {
                 self.queue.at(again, Event::Enroll(host));
             }
             Intent::RemoveNode { node, host } if self.ledger.state.node(&node).is_none() => {
-                self.hosts[host].crash();
-                self.hosts[host].gone = true;
-                if let Some(manager) = self.manager_on(host) {
-                    self.retire_manager(manager)?;
-                }
-                let node = self.fresh_node();
-                self.submit(Intent::Admit(node), 0);
+                self.replace_removed_host(host)?;
             }
             Intent::Attach { .. }
             | Intent::RemoveNode { .. }
             | Intent::User
+            | Intent::Shop
+            | Intent::DeployMovable
             | Intent::Promote(_)
+            | Intent::Demote(_)
             | Intent::Report(..)
             | Intent::Storage(..)
             | Intent::Copies(..)
@@ -242,6 +242,17 @@ impl World<'_> {
             | Intent::ActivateAll
             | Intent::RemoveEverything => {}
         }
+        Ok(())
+    }
+
+    fn replace_removed_host(&mut self, host: usize) -> Result<(), Violation> {
+        self.hosts[host].crash();
+        self.hosts[host].gone = true;
+        if let Some(manager) = self.manager_on(host) {
+            self.retire_manager(manager)?;
+        }
+        let node = self.fresh_node();
+        self.submit(Intent::Admit(node), 0);
         Ok(())
     }
 
@@ -271,11 +282,13 @@ impl World<'_> {
 
     pub(super) fn answer(&mut self, index: usize, tag: u64) -> Result<(), Violation> {
         let Some(wanted) = self.reads.remove(&tag) else {
+            self.grant_leases(index, tag);
             return Ok(());
         };
         let process = self.managers[index].process.as_ref();
         let applied = process.map_or(0, |process| process.applied);
         ensure!(
+            Check::ReadIsCurrent,
             applied >= wanted,
             "a read must see entry {wanted}, but is answered from the state after entry {applied}"
         );
