@@ -42,6 +42,9 @@ const LONG: &[&str] = &[
     "broken_nodes::unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data",
     "volumes::backups::backups_bring_a_service_back_on_another_node_and_in_a_new_cluster",
     "volumes::moves::data_follows_its_task_and_no_task_starts_without_it",
+    "page::page_shows_the_cluster_after_a_login_and_follows_its_changes",
+    "volumes::automatic::cut_off_owner_acknowledges_nothing_after_an_automatic_recovery",
+    "notifications::receivers_learn_once_of_the_beginning_and_the_end_of_a_problem",
     "story::all_steps_of_the_demo_work",
     "matrix::every_cell_of_the_connectivity_matrix_answers",
 ];

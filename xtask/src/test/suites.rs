@@ -40,7 +40,14 @@ pub fn run(
         Suite::Rustdoc | Suite::OldestKernel if filter.is_some() => {}
         Suite::Rustdoc => passed = rustdoc()?,
         Suite::OldestKernel => passed = vm::run(&files(&programs), vm::LOADS, on_line)?,
-        Suite::Unit | Suite::Seeds | Suite::Packets | Suite::Namespaces => {
+        Suite::Namespaces => {
+            for program in programs {
+                // Many of these tests mostly wait.
+                let threads = Cmd::new("env").arg("RUST_TEST_THREADS=4");
+                passed &= run_program(program, Some(threads), filter, on_line)?;
+            }
+        }
+        Suite::Unit | Suite::Seeds | Suite::Packets => {
             for program in programs {
                 passed &= run_program(program, None, filter, on_line)?;
             }
