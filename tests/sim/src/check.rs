@@ -132,6 +132,8 @@ listed! {
         DeletionKeepsLastCopy,
         /// The source of a move is kept.
         MoveSourceStays,
+        /// No task is released while an operation needs its volume at rest.
+        FinalPassReleasesNoTask,
         /// A drain stops no task during its backup.
         BackupOutlastsDrain,
         /// A restore takes another cluster's snapshot only at a user's wish.

@@ -105,6 +105,7 @@ impl Data {
                 }
             }
         }
+        final_pass_releases_no_task(before, after)?;
         switches_are_shown(before, after)
     }
 
@@ -194,12 +195,12 @@ fn stateful_task_outlasts_a_short_outage(state: &State, new: &Task) -> Result<()
     if new.takeover != Some(Takeover::Failover) || !new.is_wanted() || !has_volume(new) {
         return Ok(());
     }
-    for old in slot_of(state, new).filter(|old| old.is_serving() && !old.is_given_up) {
+    for old in slot_of(state, new).filter(|old| old.is_serving()) {
         let outage = node_of(state, old).and_then(|node| node.outage);
         let waited = outage.map(|outage| new.meta.created_at.since(outage.since));
         ensure!(
             Check::OutlastsShortOutage,
-            waited >= Some(SWARM_FAILOVER),
+            waited >= Some(SWARM_FAILOVER) || Excuse::LostPredecessor.given(old.is_given_up),
             "a task with data is replaced after {waited:?}: {old:#?}"
         );
     }
@@ -239,6 +240,30 @@ fn lost_task_stops_only_for_a_replacement(
                 || Excuse::Recovered.given(user::volumes::of(task).iter().any(is_recovered)),
             "a task is stopped without a replacement: {task:#?}"
         );
+    }
+    Ok(())
+}
+
+/// Checks that prepared tasks keep waiting while an operation needs their volumes at rest.
+pub(super) fn final_pass_releases_no_task(before: &State, after: &State) -> Result<(), Violation> {
+    for operation in after.operations().filter(|new| new.excludes_tasks()) {
+        if !before
+            .operation(&operation.id)
+            .is_some_and(|old| old.excludes_tasks())
+        {
+            continue;
+        }
+        let waiting = before
+            .tasks()
+            .filter(|old| old.desired == DesiredState::Ready);
+        for task in waiting.filter_map(|old| after.task(&old.id)) {
+            let is_user = !task.local_volumes().is_disjoint(&operation.volumes);
+            ensure!(
+                Check::FinalPassReleasesNoTask.given(is_user && task.node.is_some()),
+                task.desired != DesiredState::Running,
+                "a task is released during {operation:#?}: {task:#?}"
+            );
+        }
     }
     Ok(())
 }

@@ -48,14 +48,14 @@ macro_rules! cases {
 }
 
 const CASES: &[Case] = cases! {
-    AnswerBeforeSync: Raft, AcknowledgedIsOnDisk, 1;
+    AnswerBeforeSync: Raft, AcknowledgedIsOnDisk, 4;
     DecideTooEarly: Raft, TaskTransition, 9;
     ReadUnconfirmed: Raft, ReadIsCurrent, 1;
     ReuseAddress: Raft, UniqueAddress, 2;
     StartBesideStopping: Raft, PredecessorStopped, 1;
     RunAgain: Raft, TaskRunsOnce, 1;
-    KeepBackends: Raft, Backends, 1;
-    LoseChange: Raft, TasksStop, 1;
+    KeepBackends: Raft, Backends, 3;
+    LoseChange: Raft, TasksStop, 2;
     ForgetVote: Raft, OneLeaderPerTerm, 3;
     ForgetCommitted: Raft, OneLeaderPerTerm, 181;
     ReuseMember: Raft, FreshMemberId, 8;
@@ -63,19 +63,19 @@ const CASES: &[Case] = cases! {
     TrustCrashLoop: Raft, QuorumWithoutCrashLoop, 13;
     LeadOn: Raft, TaskTransition, 3;
     OverlookChange: Raft, TasksRun, 13;
-    TearBatch: Raft, CommittedIsOnDisk, 1;
-    RepeatRun: Raft, RunStartsOnce, 1;
-    MoveBackAndForth: Raft, MovesAreBounded, 1;
+    TearBatch: Raft, CommittedIsOnDisk, 3;
+    RepeatRun: Raft, RunStartsOnce, 25;
+    MoveBackAndForth: Raft, MovesAreBounded, 73;
     RelieveWithoutLabel: Pressure, ReliefIsAllowed, 1;
     LeaveData: Raft, TaskStaysWithData, 2;
     FailOverEarly: Raft, OutlastsShortOutage, 2;
-    FailBeforeExit: Raft, PredecessorExited, 1;
-    CopyWhileWriting: Raft, SeesAllWrites, 6;
-    StartDuringFinalPass: Raft, SeesAllWrites, 1;
-    DeleteSourceEarly: Raft, MoveSourceStays, 6;
-    IgnoreMarker: Raft, SeesAllWrites, 1;
-    KeepLostHolder: Raft, FloatingIpHasHolder, 1;
-    LeaveGroup: Raft, GroupSharesNode, 1;
+    FailBeforeExit: Raft, PredecessorExited, 11;
+    CopyWhileWriting: Raft, SeesAllWrites, 13;
+    StartDuringFinalPass: Disaster, FinalPassReleasesNoTask, 4;
+    DeleteSourceEarly: Raft, MoveSourceStays, 8;
+    IgnoreMarker: Raft, SeesAllWrites, 6;
+    KeepLostHolder: Raft, FloatingIpHasHolder, 54;
+    LeaveGroup: Raft, GroupSharesNode, 15;
     RenewUnconfirmed: Shop, ExpiredLeaseIsSilent, 1;
     KeepEarlierPrimary: Shop, LatestClaimWins, 1;
     SleepUnconfirmed: Shop, SleepCutsNoClient, 2;

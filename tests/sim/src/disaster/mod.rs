@@ -167,6 +167,7 @@ impl Cluster {
         let before = self.state.clone();
         let applied = self.state.apply(before.version() + 1, changes);
         applied.map_err(|error| Violation::error(error.to_string()))?;
+        super::data::final_pass_releases_no_task(&before, &self.state)?;
         let is_asleep = self
             .state
             .sleep_groups()
