@@ -36,25 +36,43 @@ struct Visit<'a> {
     browser: Browser,
 }
 
+/// Enables the web UI on n1, creates services, and logs in with a browser.
+fn log_in(stage: &Stage) -> Result<Visit<'_>> {
+    let host = stage.host(1)?;
+    let page = Server { host, port: PORT };
+    host.end(Daemon::Orchd, "TERM")?;
+    serve(page)?;
+    create_services(stage, host)?;
+    // Chromium cancels requests when its host gets a new network device. A task adds one, so
+    // Chromium starts only after the task on its host runs.
+    let browser = Browser::start(host)?;
+    browser.screen(1440, 900, "light")?;
+    let visit = Visit {
+        stage,
+        page,
+        browser,
+    };
+    visit.logs_in()?;
+    Ok(visit)
+}
+
+#[test]
+fn browser_logs_in_and_sees_nodes_traffic_and_logs() -> Result<()> {
+    in_watched_lab(orch_lab::lab::Options::swarm(2), |stage, watch| {
+        watch.expect_denials();
+        let visit = log_in(stage)?;
+        visit.sees_hosts_and_traffic()?;
+        visit.follows_logs()?;
+        let complaints = visit.browser.complaints()?;
+        stage::ensure(complaints.is_empty(), format!("{complaints:?}"))
+    })
+}
+
 #[test]
 fn page_shows_the_cluster_after_a_login_and_follows_its_changes() -> Result<()> {
     in_watched_lab(orch_lab::lab::Options::swarm(2), |stage, watch| {
         watch.expect_denials();
-        let host = stage.host(1)?;
-        let page = Server { host, port: PORT };
-        host.end(Daemon::Orchd, "TERM")?;
-        serve(page)?;
-        create_services(stage, host)?;
-        // Chromium cancels requests when its host gets a new network device. A task adds one, so
-        // Chromium starts only after the task on its host runs.
-        let browser = Browser::start(host)?;
-        browser.screen(1440, 900, "light")?;
-        let visit = Visit {
-            stage,
-            page,
-            browser,
-        };
-        visit.logs_in()?;
+        let visit = log_in(stage)?;
         let loaded = visit.browser.value("performance.timeOrigin")?;
         visit.sees_hosts_and_traffic()?;
         visit.follows_logs()?;

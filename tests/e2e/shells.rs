@@ -41,6 +41,31 @@ struct Scene<'a> {
 }
 
 #[test]
+fn exec_cp_and_logs_reach_a_task_on_a_worker() -> Result<()> {
+    in_lab(Options::swarm(2), |stage| {
+        let manager = stage.host(1)?;
+        let create = "orchctl service create -d --name far --constraint node.role==worker \
+                      busybox:1.35 sh -c 'seq 5000; exec sleep 1000000'";
+        lab::shell(manager, create).ok()?;
+        let task = stage.running("far", 1)?.remove(0);
+        stage.orchctl_until(manager, "logs far.1", "the log is complete", |log| {
+            ensure!(log.lines().count() == 5000, "{} lines", log.lines().count());
+            Ok(())
+        })?;
+        for client in CLIENTS {
+            let name = name_for(client, &task);
+            let script = format!(
+                "seq 50000 | {client} exec -i {name} sh -c 'cat >/{client}; exit 7'; echo $?
+                 {client} cp {name}:/{client} - | tar -xO | wc -l"
+            );
+            let output = lab::shell(manager, &script).ok()?;
+            ensure!(output == "7\n50000\n", "{client}: {output:?}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager() -> Result<()> {
     let (newest, oldest) = (Engine::all()[0], Engine::oldest()[0]);
     let options = Options {

@@ -28,8 +28,8 @@ pub use parts::{PRIVILEGED, Part};
 use programs::Program;
 pub use programs::SIMULATOR;
 
-/// Runs one part of the test suite, or by default as much of [`parts::DEFAULT`] as this process may.
-/// Fails if a test fails, or if no test ran.
+/// Runs one part of the test suite, or by default as much of [`parts::DEFAULT`] as this process
+/// may. Fails if a test fails, or if no test ran.
 pub fn run(part: Option<Part>, filter: Option<&str>) -> Result<()> {
     let mut suites = part.map_or(parts::DEFAULT, Part::suites).to_vec();
     let mut omissions = Vec::new();

@@ -27,8 +27,8 @@ const MAIN_SCENARIOS: Suite = Suite::Scenarios(&[Tier::Main]);
 /// A part of the test suite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// What CI runs after a plain `test`: the rest of sim, bpf and smoke; installs servers, and needs
-    /// root and micromamba
+    /// What CI runs after a plain `test`: the rest of sim, bpf and smoke; installs servers, and
+    /// needs root and micromamba
     Gate,
     /// Unit and property tests, and the integration tests that belong to no other part
     Unit,

@@ -163,7 +163,7 @@ pub(super) fn busybox(tree: &Path) -> Result<()> {
 fn redis(tree: &Path) -> Result<()> {
     busybox(tree)?;
     // In Debian, redis-server and redis-check-rdb are the same program, which behaves according to
-    // its name. The `ping` of iputils is copied, because that of busybox does not print ICMP errors.
+    // its name. The `ping` of iputils is copied, because busybox's does not print ICMP errors.
     let programs = [
         ("redis-check-rdb", "redis-server"),
         ("redis-cli", "redis-cli"),
