@@ -55,6 +55,8 @@ fn prometheus_monitors_a_cluster_with_the_packaged_files_a_metrics_and_a_read_to
 
 /// Gives the engine the port on which orchd serves its metrics, and restarts the engine.
 fn engine_gets_its_port(stage: &Stage, host: Host) -> Result<()> {
+    const REASON: &str = "daemon.json assigns this address to Docker Engine";
+    lab::expect_error(REASON)?;
     host.kill(Daemon::Engine)?;
     fs::create_dir_all(host.path("/etc/docker")?)?;
     let settings =
@@ -62,7 +64,7 @@ fn engine_gets_its_port(stage: &Stage, host: Host) -> Result<()> {
     fs::write(host.path("/etc/docker/daemon.json")?, settings)?;
     wait::until("orchd to release the port", SOON, || {
         let log = fs::read_to_string(host.log(Daemon::Orchd))?;
-        contains(&log, &["daemon.json assigns this address to Docker Engine"])
+        contains(&log, &[REASON])
     })?;
     stage.holds("the engine starts", lab::start(host, Daemon::Engine))
 }

@@ -31,6 +31,7 @@ const LONG: &[&str] = &[
     "command_lines::swarm::docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded",
     "survival::managers_keep_their_leader_while_clients_read_long_lists",
     "real_hosts::first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot",
+    "compose::generated::first_projects_behave_as_under_docker_compose",
     "compose::web_projects_answer_as_under_docker_compose",
     "compose::jobs_data_and_commands_behave_as_under_docker_compose",
     "compose::data::project_keeps_its_writes_and_outlives_the_node_that_built_it",
