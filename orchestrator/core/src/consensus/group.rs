@@ -9,7 +9,8 @@ use crate::planted::{self, Fault};
 
 /// Election time-outs without a message after which a member counts as inactive.
 const SILENT_ELECTIONS: u64 = 3;
-/// A member is flapping if it has returned from this many outages within [`FLAP_TICKS`].
+/// A member is flapping if it has returned from this many outages, each within [`FLAP_TICKS`] of
+/// the one before.
 const FLAPS: usize = 3;
 /// A minute, with the default tick.
 const FLAP_TICKS: u64 = 1200;
@@ -146,8 +147,15 @@ pub(super) struct LastContact {
     unreachable: BTreeSet<u64>,
     /// Since when each member of `last` has sent messages without a break.
     since: BTreeMap<u64, u64>,
-    /// When members have returned from outages, within [`FLAP_TICKS`].
-    returns: BTreeMap<u64, Vec<u64>>,
+    /// Members that have returned from an outage within [`FLAP_TICKS`].
+    returns: BTreeMap<u64, Returns>,
+}
+
+/// A series of returns from outages.
+#[derive(Debug, Default)]
+struct Returns {
+    count: usize,
+    last: u64,
 }
 
 impl LastContact {
@@ -156,10 +164,8 @@ impl LastContact {
         let (now, patience) = (self.now, u64::from(ELECTION_TICK) * SILENT_ELECTIONS);
         self.last.retain(|_, at| now - *at <= patience);
         self.since.retain(|id, _| self.last.contains_key(id));
-        self.returns.retain(|_, times| {
-            times.retain(|at| now - at <= FLAP_TICKS);
-            !times.is_empty()
-        });
+        self.returns
+            .retain(|_, returns| now - returns.last <= FLAP_TICKS);
     }
 
     pub(super) fn from(&mut self, id: u64) {
@@ -171,7 +177,9 @@ impl LastContact {
         }
         // Each connection to a member reports the same outage, some only after the member is back.
         if was_unreachable && silence >= 2 * u64::from(HEARTBEAT_TICK) {
-            self.returns.entry(id).or_default().push(self.now);
+            let returns = self.returns.entry(id).or_default();
+            returns.count += 1;
+            returns.last = self.now;
         }
     }
 
@@ -194,7 +202,7 @@ impl LastContact {
         let frequent = self
             .returns
             .iter()
-            .filter(|(_, times)| times.len() >= FLAPS);
+            .filter(|(_, returns)| returns.count >= FLAPS);
         frequent.map(|(id, _)| *id).collect()
     }
 

@@ -335,7 +335,18 @@ pub(super) fn check_demotion(
     }
     match &node.manager {
         Some(manager) if !managers.can_spare(manager.raft_id) => {
-            refused("can't remove member from the raft: this would result in a loss of quorum")
+            let reason = "can't remove member from the raft: this would result in a loss of quorum";
+            let flapping = tx.nodes().find(|other| {
+                let member = other.manager.as_ref().map(|manager| manager.raft_id);
+                other.id != node.id && member.is_some_and(|id| managers.flapping.contains(&id))
+            });
+            match flapping.map(|other| other.name()) {
+                Some(name) => refused(&format!(
+                    "{reason}. Manager {name} keeps failing: demote it first, or try again when it \
+                     has run for a minute"
+                )),
+                None => refused(reason),
+            }
         }
         Some(_) | None => Ok(()),
     }

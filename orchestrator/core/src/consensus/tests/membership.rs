@@ -169,6 +169,8 @@ fn healthy_member_stays_while_another_one_is_in_a_crash_loop() {
         world.ticks(60);
         assert_eq!(step(&world) == removal, crashes < 3);
         assert_eq!(world.members[&1].group().can_spare(2), crashes < 3);
+        // No minute has three of these crashes.
+        world.ticks(800);
     }
     world.ticks(1200);
     assert_eq!(step(&world), removal);
