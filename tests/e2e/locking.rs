@@ -240,15 +240,15 @@ fn await_loop_problems(stage: &Stage, host: Host) -> Result<()> {
         "the loop \"certificates\" has panicked",
         "the loop \"swarm backups\" has panicked",
         "the loop \"usage\" hangs",
-        "the loop \"DNS\" has panicked",
+        "the loop \"autolock\" hangs",
         "the loop \"fitness report\" has panicked",
     ];
     stage.orchctl_until(host, "why", "the loops are problems", |shown| {
         contains(shown, &problems)
     })?;
     let failures = [
-        "keep failing: autolock, certificates, notifications, swarm backups",
-        "these loops hang: usage",
+        "keep failing: certificates, notifications, swarm backups",
+        "these loops hang: autolock",
     ];
     stage.orchctl_until(host, "doctor", "doctor names the loops", |shown| {
         contains(shown, &failures)
@@ -284,9 +284,12 @@ fn repeating_panic_makes_locked_managers_unfit_and_costs_neither_quorum_nor_task
         };
 
         // Only a loop of the agent makes its node unfit.
-        let broken = "ORCHD_BROKEN_LOOP=autolock,certificates,notifications,swarm backups";
-        restart_with(n1, &[broken.to_owned(), "ORCHD_HUNG_LOOP=usage".to_owned()])?;
-        restart_with(n2, &["ORCHD_BROKEN_LOOP=DNS".to_owned()])?;
+        let broken = "ORCHD_BROKEN_LOOP=certificates,notifications,swarm backups";
+        restart_with(
+            n1,
+            &[broken.to_owned(), "ORCHD_HUNG_LOOP=autolock".to_owned()],
+        )?;
+        restart_with(n2, &["ORCHD_HUNG_LOOP=usage".to_owned()])?;
         restart_with(n3, &["ORCHD_BROKEN_LOOP=fitness report".to_owned()])?;
         await_loop_problems(stage, n1)?;
         await_unfit(2)?;

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use orch_lab::lab::{self, Kind, Lab};
 use orch_lab::story::{self, STEPS};
@@ -16,7 +16,7 @@ use crate::privileges;
 
 /// What a user can do with a running lab.
 pub const SUGGESTIONS: &str = r#"    eval "$(cargo xtask lab env n1)"    # docker and orchctl now talk to n1
-    orchctl service create --name cache --replicas 3 redis:7
+    orchctl service create --name cache --replicas 3 --no-resolve-image redis:7
     cargo xtask lab ui                  # prints a link to the web UI
     cargo xtask lab down                # removes the cluster
 
@@ -47,14 +47,17 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     engines::choose(options.engine);
     privileges::require("demo")?;
-    lab::require_none_kept()?;
+    lab::require_none()?;
     prepare(options)?;
     let hosts = lab::Options {
         kind: options.kind,
         ..lab::Options::daemons(3)
     };
     let lab = timed("start three hosts", || Lab::up(hosts))?;
-    phase::print_summary();
+    match options.verbose {
+        true => phase::print_summary(),
+        false => phase::discard_summary(),
+    }
     println!();
     let count = STEPS.len() - usize::from(options.keep);
     let played = match options.verbose {
@@ -68,8 +71,10 @@ pub fn run(options: &Options) -> Result<()> {
     }
     println!("\nStopping the hosts.");
     let ended = phase::with_heartbeat("stopping", || lab.down());
-    played.with_context(|| format!("logs are in {}", lab::kept_logs().display()))?;
-    ended?;
+    if played.is_err() || ended.is_err() {
+        println!("Their logs are in {}.", lab::kept_logs().display());
+    }
+    played.and(ended)?;
     let left = lab::leftovers()?;
     ensure!(left.is_empty(), "left behind: {}", left.join(", "));
     println!("✓ all {count} steps hold, and the lab has left nothing behind");
@@ -92,7 +97,7 @@ fn prepare(options: &Options) -> Result<()> {
             println!("It takes about 3 minutes.");
         }
         None => {
-            println!("On two CPUs, it takes about 6 minutes for the first build, and 2 to run.")
+            println!("On two CPUs, it takes about 10 minutes for the first build, and 2 to run.")
         }
     }
     println!("{}", setup::ANNOUNCEMENT);

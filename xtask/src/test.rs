@@ -84,11 +84,14 @@ fn announce(suites: &mut Vec<Suite>) -> Option<String> {
         omission = Some(format!("the {closed}. They need {need}."));
     }
     println!("This runs: {}.", titles(suites).join(", "));
-    let minutes = if omission.is_some() { 12 } else { 18 };
+    let minutes = if omission.is_some() { 20 } else { 25 };
     println!("On two CPUs, it takes about {minutes} minutes with the first build.");
-    match nix::unistd::geteuid().is_root() {
-        true => println!("{}\n", setup::ANNOUNCEMENT),
-        false => println!("It installs nothing.\n"),
+    if omission.is_none() {
+        println!("{}\n", setup::ANNOUNCEMENT);
+    } else if nix::unistd::geteuid().is_root() {
+        println!("It installs openssl, and unpacks rsync, cfssl and xz, if they are missing.\n");
+    } else {
+        println!("It installs nothing.\n");
     }
     omission
 }

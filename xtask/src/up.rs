@@ -59,7 +59,7 @@ pub struct Options {
 /// Starts the lab, and says how to use it.
 pub fn run(options: &Options) -> Result<()> {
     privileges::require("lab up")?;
-    lab::require_none_kept()?;
+    lab::require_none()?;
     engines::choose(options.engine);
     setup::lab()?;
     if let Some(file) = &options.package {

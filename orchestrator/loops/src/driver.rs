@@ -118,7 +118,8 @@ pub struct Loops {
 }
 
 impl Loops {
-    /// Loops without which the node cannot run tasks. One that keeps panicking makes it unfit.
+    /// Loops without which the node cannot run tasks. One that hangs or keeps panicking makes it
+    /// unfit.
     pub fn vital() -> Self {
         Self {
             are_vital: true,

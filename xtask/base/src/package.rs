@@ -156,7 +156,8 @@ pub fn use_file(file: &Path) -> Result<()> {
         .arg("-x")
         .arg(used_file())
         .arg(&directory)
-        .ok()?;
+        .ok()
+        .with_context(|| format!("cannot unpack {}: download it again", file.display()))?;
     for (name, place) in contents::PROGRAMS {
         fs::rename(directory.join(place).join(name), directory.join(name))
             .with_context(|| format!("{} lacks {name}: name a newer package", file.display()))?;

@@ -64,6 +64,14 @@ pub fn print_summary() {
     }
 }
 
+/// Forgets the phases so far, for a task that does not show their times.
+pub fn discard_summary() {
+    FINISHED
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clear();
+}
+
 /// Ticks of the whole machine. `getrusage` would miss the lab's daemons, which nothing waits for.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct CpuTime {

@@ -78,6 +78,7 @@ const LAB: &[Need] = &[
 const UNIT_TESTS: &[Need] = &[
     unpacked("cfssl", &["golang-cfssl"]),
     program("openssl", &["openssl"]),
+    unpacked("xz", &["xz-utils"]),
     unpacked("rsync", &["rsync"]),
 ];
 

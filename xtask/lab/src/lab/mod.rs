@@ -138,8 +138,7 @@ impl Lab {
     /// another lab is up on this machine.
     pub fn up(options: Options) -> Result<Self> {
         check(options)?;
-        let lock = Lock::take()?;
-        require_none_kept()?;
+        let lock = lock_for_new_lab()?;
         let engines = match options.engines {
             [] => vec![Engine::chosen()?],
             engines => engines.to_vec(),
@@ -296,12 +295,17 @@ pub fn hosts() -> Result<Vec<Host>> {
         .collect())
 }
 
-/// Fails if an earlier command has left a lab running.
-pub fn require_none_kept() -> Result<()> {
+/// Fails if a lab is running. Commands check that before they replace its programs.
+pub fn require_none() -> Result<()> {
+    lock_for_new_lab().map(drop)
+}
+
+fn lock_for_new_lab() -> Result<Lock> {
+    let lock = Lock::take()?;
     if Description::load().is_ok_and(|lab| lab.is_some_and(|lab| lab.kept)) {
         bail!("a lab is up already; `cargo xtask lab down` ends it");
     }
-    Ok(())
+    Ok(lock)
 }
 
 /// Makes this process use the programs of the running lab, if there is one.
