@@ -14,7 +14,8 @@ use super::scenarios;
 use super::tiers::Tier;
 
 /// The programs that unit tests run, each with a part of the names of those tests.
-const TOOLS: [(&str, &str); 4] = [
+const TOOLS: [(&str, &str); 5] = [
+    ("xz", "volumes::released"),
     ("xz", "golden::"),
     ("rsync", "volumes::protocol::tests"),
     ("cfssl", "pki::tests"),
