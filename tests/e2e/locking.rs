@@ -262,7 +262,9 @@ fn repeating_panic_makes_locked_managers_unfit_and_costs_neither_quorum_nor_task
         lab::expect_error("ORCHD_BROKEN_LOOP names this loop")?;
         let all = [stage.host(1)?, stage.host(2)?, stage.host(3)?];
         let [n1, n2, n3] = all;
-        let web = "service create --detach --name web --replicas 3 busybox:1.35 sleep 1000000";
+        // Without the limit, tasks would rightly move to the last node that is fit.
+        let web = "service create --detach --name web --replicas 3 --replicas-max-per-node 1 \
+                   busybox:1.35 sleep 1000000";
         stage.orchctl(n1, web)?;
         let before = stage.running("web", 3)?;
         stage.orchctl(n1, "swarm update --autolock")?;
