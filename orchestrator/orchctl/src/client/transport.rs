@@ -8,6 +8,7 @@ use std::{
 };
 
 use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream, lookup_host},
@@ -19,6 +20,11 @@ use super::ssh::{Prompts, Ssh};
 use super::{Error, Host, endpoint::Endpoint, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Ends a silent connection a minute after its daemon has become unreachable, as `ssh` does.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(15))
+    .with_interval(Duration::from_secs(15))
+    .with_retries(3);
 /// docker's ports, without and with TLS.
 const PORTS: (u16, u16) = (2375, 2376);
 
@@ -175,6 +181,7 @@ impl Transport {
         let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let socket = socket.map_err(|_| no_response(CONNECT_TIMEOUT))??;
         socket.set_nodelay(true)?;
+        SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
         let Some(tls) = &self.tls else {
             return Ok(boxed(socket));
         };

@@ -73,8 +73,12 @@ async fn relay(client: &Client, mut local: TcpStream, path: &str) -> Result<()> 
                 local.set_nodelay(true)?;
                 tokio::io::copy_bidirectional(&mut local, &mut remote).await
             };
-            if let Err(error) = copied.await {
-                output::debug(&format!("a connection broke off: {error}"));
+            match copied.await {
+                Ok(_) => {}
+                Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                    output::diagnostic("closed a connection: the manager does not respond");
+                }
+                Err(error) => output::debug(&format!("a connection broke off: {error}")),
             }
         }
         Err(error) if error.is_unauthorized() || error.is_forbidden() => return Err(error.into()),
