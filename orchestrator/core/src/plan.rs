@@ -61,11 +61,24 @@ pub struct Step {
     pub error: String,
 }
 
+/// A tracked volume that would be on another node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeMove {
+    /// Its name.
+    pub name: String,
+    /// The node that has it.
+    pub from: NodeId,
+    /// The node that would have it.
+    pub to: NodeId,
+}
+
 /// What a change would do.
 #[derive(Debug, Clone)]
 pub struct Forecast {
     /// The slots whose task would be replaced, added or removed.
     pub steps: Vec<Step>,
+    /// The volumes that would move, also those without a task. For a lost node, see `loss`.
+    pub volumes: Vec<VolumeMove>,
     /// The state afterwards, in which new tasks count with their expected memory.
     pub usage: Usage,
     /// Only for [`Plan::Lose`].
@@ -111,7 +124,29 @@ pub fn foresee(usage: &Usage, now: Timestamp, plan: Plan) -> Result<Forecast, Co
     usage.follow(&after);
     let steps = compare(state, &after);
     let loss = lost.map(|node| loss::assess(state, &after, node, now));
-    Ok(Forecast { steps, usage, loss })
+    let volumes = match lost {
+        Some(_) => Vec::new(),
+        None => moved_volumes(state, &after),
+    };
+    Ok(Forecast {
+        steps,
+        volumes,
+        usage,
+        loss,
+    })
+}
+
+fn moved_volumes(before: &State, after: &State) -> Vec<VolumeMove> {
+    let moves = after.changed_volumes(before).filter_map(|change| {
+        let (old, new) = (change.old?, change.new?);
+        let (from, to) = (old.owner()?.clone(), new.owner()?.clone());
+        (from != to).then(|| VolumeMove {
+            name: new.name.clone(),
+            from,
+            to,
+        })
+    });
+    moves.collect()
 }
 
 /// Runs a transaction; returns whether it changed something.

@@ -47,7 +47,9 @@ pub use net::{
     ServiceCounters, Tables, Trace,
 };
 pub use node_loss::{ExposedData, LossOutcome, NodeLoss, ServiceLoss};
-pub use plan::{EjectedTask, Ejections, PlannedStep, Reasons, StackService, Stuck, Suitability};
+pub use plan::{
+    EjectedTask, Ejections, PlannedStep, PlannedVolume, Reasons, StackService, Stuck, Suitability,
+};
 pub use policy::{
     Ban, BanOwner, BanSpec, PolicyCheck, Restriction, SuggestedPolicy, Suggestion, Unbanned,
 };

@@ -102,6 +102,15 @@ pub struct Suitability {
     pub refuses_privileges: bool,
 }
 
+/// A volume that a planned change would move, with the names of both nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PlannedVolume {
+    pub name: String,
+    pub from: String,
+    pub to: String,
+}
+
 /// An element of the response to `POST /orch/plan`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

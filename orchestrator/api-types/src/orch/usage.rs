@@ -132,6 +132,8 @@ pub struct TaskMemory {
 #[serde(rename_all = "PascalCase", default)]
 pub struct Forecast {
     pub steps: Vec<PlannedStep>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<super::PlannedVolume>,
     /// The nodes that take tasks, after the change.
     pub nodes: Vec<NodeMemory>,
     /// Only for the loss of a node.

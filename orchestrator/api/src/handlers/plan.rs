@@ -214,8 +214,14 @@ pub async fn plan(
     let foreseen = tokio::task::spawn_blocking(move || {
         let after = plan::foresee(&usage, now(), plan)?;
         let steps = after.steps.iter().map(|step| show_step(&state, step));
+        let volumes = after.volumes.iter().map(|volume| orch::PlannedVolume {
+            name: volume.name.clone(),
+            from: hostname(&state, Some(&volume.from)),
+            to: hostname(&state, Some(&volume.to)),
+        });
         Ok::<_, orch_core::control::ControlError>(orch::Forecast {
             steps: steps.collect(),
+            volumes: volumes.collect(),
             nodes: open_nodes(&after.usage, Demand::default()),
             loss: after.loss.map(node_loss::encode),
         })

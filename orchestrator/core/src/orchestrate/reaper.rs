@@ -9,7 +9,7 @@ use crate::ids::TaskId;
 use crate::objects::Task;
 use crate::scope::Scope;
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::DesiredState;
+use crate::task_state::{DesiredState, TaskState};
 
 /// Deletes the tasks that are no longer needed.
 pub(crate) fn reap(tx: &mut Tx<'_>, scope: &Scope) {
@@ -78,11 +78,23 @@ fn surplus(state: &State, slot: &Slot) -> Vec<TaskId> {
         .history()
         .filter(|t| t.has_started() && t.spec.is_stateful())
         .max_by_key(|t| t.is_wanted());
+    // Restarts are counted in the history.
+    let is_redundant = |task: &Task| counted == 0 && is_earlier_sleep(task, newest);
     ended
         .filter(|t| last_writer.is_none_or(|writer| writer.id != t.id))
         .filter(|t| failure.is_none_or(|failure| failure.id != t.id))
         .filter(|t| newest.slept_beside.as_ref() != Some(&t.id))
-        .take(excess)
-        .map(|t| t.id.clone())
+        .enumerate()
+        .filter(|(index, t)| *index < excess || is_redundant(t))
+        .map(|(_, t)| t.id.clone())
         .collect()
+}
+
+/// Whether a task only shows that its version has fallen asleep before. It would keep a stopped
+/// container for each visit.
+fn is_earlier_sleep(task: &Task, newest: &Task) -> bool {
+    let has_slept_well = |task: &Task| {
+        task.has_slept && task.running_since.is_some() && task.status.state == TaskState::Shutdown
+    };
+    has_slept_well(task) && has_slept_well(newest) && task.spec.is_equivalent(&newest.spec)
 }

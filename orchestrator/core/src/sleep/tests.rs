@@ -1,5 +1,6 @@
 //! Sleep groups, from the reports of nodes to tasks and frontends.
 
+mod leftovers;
 mod projects;
 
 use super::*;

@@ -39,7 +39,7 @@ pub use network::{encrypt_command, network_listing, network_rows, plain_networks
 pub use node::{NODES, node_rows};
 pub use node_pretty::node_pretty;
 pub use notify::{RECEIVERS, receiver_rows};
-pub use plan::{problems, reasons, stack_reasons, steps};
+pub use plan::{planned_changes, problems, reasons, stack_reasons};
 pub use processes::processes;
 pub use project::{PROJECTS, REPLICAS, Replica, is_created, replica_name, task_error};
 pub use schedule::{local_time, schedule_summary};

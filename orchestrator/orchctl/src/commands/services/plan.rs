@@ -70,7 +70,12 @@ async fn ask(client: &Client, format: Option<&str>, plan: &Value) -> Result<()> 
     if let Some(format) = format {
         return print_value(&forecast, format);
     }
-    let Forecast { steps, nodes, loss } = forecast;
+    let Forecast {
+        steps,
+        volumes,
+        nodes,
+        loss,
+    } = forecast;
     if let Some(loss) = loss.filter(|loss| loss.ends_quorum || !loss.services.is_empty()) {
         output::report(&view::node_loss(&loss))?;
         if loss.ends_quorum || steps.is_empty() {
@@ -78,7 +83,7 @@ async fn ask(client: &Client, format: Option<&str>, plan: &Value) -> Result<()> 
         }
         output::line("")?;
     }
-    output::report(&view::steps(&steps))?;
+    output::report(&view::planned_changes(&steps, &volumes))?;
     if !steps.is_empty() {
         output::report(&view::planned_memory(&nodes))?;
     }

@@ -1,7 +1,7 @@
 //! `why` and `plan`: tables for people.
 
 use jiff::Timestamp;
-use orch_api_types::orch::{Ejections, PlannedStep, Problem, Reasons, Stuck};
+use orch_api_types::orch::{Ejections, PlannedStep, PlannedVolume, Problem, Reasons, Stuck};
 use orch_api_types::text::short_list;
 
 use super::sleep::sleep_lines;
@@ -169,8 +169,23 @@ fn stuck(heading: &str, tasks: &[Stuck], now: Timestamp) -> String {
     )
 }
 
+/// What a planned change would do to tasks and volumes.
+pub fn planned_changes(tasks: &[PlannedStep], volumes: &[PlannedVolume]) -> String {
+    if volumes.is_empty() {
+        return steps(tasks);
+    }
+    let lines = volumes
+        .iter()
+        .map(|PlannedVolume { name, from, to }| format!("{name}\twould move from {from} to {to}"));
+    let moves = table("VOLUME\tWHAT", lines);
+    if tasks.is_empty() {
+        return moves;
+    }
+    format!("{}\n{moves}", steps(tasks))
+}
+
 /// What would happen to each slot that a planned change affects.
-pub fn steps(steps: &[PlannedStep]) -> String {
+fn steps(steps: &[PlannedStep]) -> String {
     if steps.is_empty() {
         return "nothing would change\n".to_owned();
     }
