@@ -120,6 +120,11 @@ fn start_loops(api: &Api, shutdown: &CancellationToken) -> Loops {
         api.clone(),
         handlers::stacks::deletions::follow,
     );
+    loops.keep(
+        "logs of removed services",
+        api.clone(),
+        handlers::failed_logs::follow_removals,
+    );
     loops.keep("notifications", api.clone(), notify::follow);
     loops
 }

@@ -3,7 +3,7 @@
 //! Each is a file named `TIME.SERVICE.TASK.DROPPED`, so that a listing is enough to decide which
 //! ones stay. They leave this node only for a user who reads logs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -109,6 +109,15 @@ impl FailedLogs {
     /// One log.
     pub fn read(&self, entry: &Entry) -> io::Result<FailedLog> {
         rmp_serde::from_slice(&fs::read(self.path(entry))?).map_err(io::Error::other)
+    }
+
+    /// Deletes the logs of these services.
+    pub fn remove(&self, services: &BTreeSet<ServiceId>) -> io::Result<()> {
+        let mut entries = self.list()?;
+        entries.retain(|entry| services.contains(&entry.service));
+        entries
+            .iter()
+            .try_for_each(|entry| fs::remove_file(self.path(entry)))
     }
 
     /// Saves the log of a failed task, unless that was done before.

@@ -31,6 +31,10 @@ use crate::wire::extract::{Params, Path};
 
 /// A node's route, which only managers can call.
 pub const NODE_PATH: &str = "/orch/node-failed-logs";
+/// The same for deleting the logs of removed services.
+pub const REMOVAL_PATH: &str = "/orch/node-failed-logs/remove";
+/// The services that are removed within this time share one request to each node.
+const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(2);
 const PARALLEL_NODES: usize = 32;
@@ -153,6 +157,66 @@ pub async fn read_here(
     let files = FailedLogs::of(api.daemon.options());
     let found = tokio::task::spawn_blocking(move || find(&files, &query)).await;
     Ok(Json(found.map_err(io::Error::other)??))
+}
+
+/// The leader's loop that has the nodes delete the logs of removed services, which nobody can read
+/// any more. A node that misses this keeps them until they expire.
+pub async fn follow_removals(api: Api) {
+    api.while_leading(announce_removals).await;
+}
+
+async fn announce_removals(manager: Control) -> Option<()> {
+    let (mut states, mut before) = (manager.manager().watch(), manager.state());
+    loop {
+        states.changed().await.ok()?;
+        let mut removed = BTreeSet::new();
+        let mut note_removals = || {
+            let state = manager.state();
+            let gone = state
+                .changed_services(&before)
+                .filter(|change| change.new.is_none());
+            removed.extend(gone.filter_map(|change| Some(change.old?.id.clone())));
+            before = state;
+            !removed.is_empty()
+        };
+        if !note_removals() {
+            continue;
+        }
+        let collecting = async {
+            while states.changed().await.is_ok() {
+                note_removals();
+            }
+        };
+        let _elapsed = timeout(REMOVAL_DELAY, collecting).await;
+        let mut requests = Vec::new();
+        for node in before.nodes() {
+            if node.level() >= Level::SIXTH && node.may_serve() {
+                requests.push(remove_on(&manager, node.id.clone(), &removed));
+            }
+        }
+        stream::iter(requests)
+            .buffer_unordered(PARALLEL_NODES)
+            .count()
+            .await;
+    }
+}
+
+async fn remove_on(manager: &Control, node: NodeId, services: &BTreeSet<ServiceId>) {
+    let request = call::post(manager, &node, REMOVAL_PATH, services);
+    if !matches!(timeout(TIMEOUT, request).await, Ok(Ok(()))) {
+        tracing::debug!(%node, "a node keeps the failed logs of removed services");
+    }
+}
+
+/// Responds at [`REMOVAL_PATH`].
+pub async fn remove_here(
+    State(api): State<Api>,
+    Json(services): Json<BTreeSet<ServiceId>>,
+) -> Result<Json<()>, ApiError> {
+    let files = FailedLogs::of(api.daemon.options());
+    let removed = tokio::task::spawn_blocking(move || files.remove(&services)).await;
+    removed.map_err(io::Error::other)??;
+    Ok(Json(()))
 }
 
 fn find(files: &FailedLogs, query: &Query) -> io::Result<Found> {

@@ -21,6 +21,7 @@ pub fn router(api: Api) -> Router {
         .route(audit_log::COPIES_PATH, get(audit_log::read_copies_here))
         .route(audit_copies::NODE_PATH, post(audit_copies::serve))
         .route(failed_logs::NODE_PATH, post(failed_logs::read_here))
+        .route(failed_logs::REMOVAL_PATH, post(failed_logs::remove_here))
         .route(ports::NODE_PATH, post(ports::check_here))
         .route(usage::NODE_PATH, get(usage::read_here))
         .route(remote_api::NODE_PATH, get(remote_api::check_listener))

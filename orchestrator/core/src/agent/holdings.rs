@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::dispatch::Assignment;
-use crate::objects::artifact::{Blob, Digest, Redundancy, Standing};
+use crate::objects::artifact::{Blob, Digest, Inventory, Redundancy, Standing};
 use crate::store::continues;
 use crate::time::Timestamp;
 
@@ -69,8 +69,13 @@ impl Evidence {
     pub fn new(
         assignment: &Assignment,
         holdings: &Holdings,
-        unused_images: BTreeSet<Digest>,
+        mut unused_images: BTreeSet<Digest>,
     ) -> Self {
+        for (id, holding) in &holdings.0 {
+            if holding.is_removed && !assignment.artifacts.contains_key(id) {
+                unused_images.insert(*id);
+            }
+        }
         let assigned = assignment
             .artifacts
             .values()
@@ -118,6 +123,9 @@ struct Holding {
     version: u64,
     /// Since when the cluster may have forgotten it.
     doubted_since: Option<Timestamp>,
+    /// Whether the cluster has removed it, and only its image in the engine is left.
+    #[serde(default)]
+    is_removed: bool,
 }
 
 impl Holdings {
@@ -127,6 +135,7 @@ impl Holdings {
             blobs: vec![blob],
             version: 0,
             doubted_since: Some(now),
+            is_removed: false,
         };
         let holdings = blobs.into_iter().map(|blob| (blob.digest, holding(blob)));
         Self(holdings.collect())
@@ -145,7 +154,7 @@ impl Holdings {
                 version: assignment.version,
                 ..Holding::default()
             });
-            holding.doubted_since = None;
+            (holding.doubted_since, holding.is_removed) = (None, false);
             if artifact.is_held {
                 holding.blobs.clone_from(&artifact.blobs);
             }
@@ -164,29 +173,30 @@ impl Holdings {
         former.map(|(id, holding)| (id, holding.blobs.as_slice()))
     }
 
-    /// Takes the leader's response about the `former` artifacts. Returns the blobs that the node
+    /// Takes the leader's response to an inventory. Returns the blobs that the node
     /// need not keep any more.
     pub fn settle(
         &mut self,
-        former: &BTreeSet<Digest>,
+        inventory: &Inventory,
         standing: &Standing,
         now: Timestamp,
     ) -> Vec<Blob> {
         let mut released = Vec::new();
         self.0.retain(|id, holding| {
             // If the cluster has gone back again, its next assignment shows that.
-            if !former.contains(id) || !continues(holding.version, standing.version) {
+            if !inventory.former.contains(id) || !continues(holding.version, standing.version) {
                 return true;
             }
             let Some(redundancy) = standing.known.get(id) else {
                 let is_recent = |since| now.since(since) < FORGOTTEN_PERIOD;
-                let stays = holding.doubted_since.is_some_and(is_recent);
-                if !stays {
-                    released.append(&mut holding.blobs);
+                if holding.doubted_since.is_some_and(is_recent) {
+                    return true;
                 }
-                return stays;
+                released.append(&mut holding.blobs);
+                (holding.doubted_since, holding.is_removed) = (None, true);
+                return inventory.loaded.contains(id);
             };
-            holding.doubted_since = None;
+            (holding.doubted_since, holding.is_removed) = (None, false);
             if *redundancy == Redundancy::Enough {
                 released.append(&mut holding.blobs);
             }

@@ -128,7 +128,7 @@ impl Artifacts {
                             known: BTreeMap::new(),
                         });
                         let now = SystemTime::now().into();
-                        self.release(holdings.settle(&inventory.former, &standing, now))
+                        self.release(holdings.settle(&inventory, &standing, now))
                             .await;
                         due = Instant::now() + report_interval(&inventory, &standing);
                         unused_images = verdict.unused_images;

@@ -61,10 +61,7 @@ impl Artifacts {
             if evidence.may_delete(Found::Image(*id))
                 && self.engine.remove_image(name).await.is_ok()
             {
-                tracing::info!(
-                    image = name,
-                    "removed an unused image, because the disk is low on space"
-                );
+                tracing::info!(image = name, "removed an unused image");
             }
         }
         for volume in self.engine.volumes().await.unwrap_or_default() {

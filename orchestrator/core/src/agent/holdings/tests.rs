@@ -56,6 +56,18 @@ fn holding_assignment(version: u64) -> Assignment {
 
 /// The evidence after these events, if the leader calls the image unused.
 fn after(events: &[Event]) -> Evidence {
+    evidence(events, [ID].into())
+}
+
+fn inventory(former: BTreeSet<Digest>) -> Inventory {
+    Inventory {
+        former,
+        loaded: [ID].into(),
+        ..Inventory::default()
+    }
+}
+
+fn evidence(events: &[Event], unused_images: BTreeSet<Digest>) -> Evidence {
     let (mut version, mut now) = (PUSHED_AT, Timestamp::default());
     let (mut holdings, mut assignment) = (Holdings::default(), holding_assignment(version));
     holdings.follow(&assignment, now);
@@ -73,12 +85,12 @@ fn after(events: &[Event]) -> Evidence {
             Event::Response(redundancy) => {
                 let former = holdings.former(&assignment).map(|(id, _)| *id).collect();
                 let known = redundancy.map(|known| (ID, known)).into_iter().collect();
-                holdings.settle(&former, &Standing { version, known }, now);
+                holdings.settle(&inventory(former), &Standing { version, known }, now);
             }
         }
         holdings.follow(&assignment, now);
     }
-    Evidence::new(&assignment, &holdings, [ID].into())
+    Evidence::new(&assignment, &holdings, unused_images)
 }
 
 #[test]
@@ -166,7 +178,27 @@ fn blobs_of_unknown_origin_stay_like_forgotten_ones() {
     let blobs = holding_assignment(0).artifacts[&ID].blobs.clone();
     let mut holdings = Holdings::of_unknown_origin(blobs.clone(), now);
     holdings.follow(&assignment, now);
-    let mut settle = |at| holdings.settle(&[ID].into(), &Standing::default(), at);
+    let mut settle = |at| holdings.settle(&inventory([ID].into()), &Standing::default(), at);
     assert_eq!(settle(now + DAY), []);
     assert_eq!(settle(now + FORGOTTEN_PERIOD), blobs);
+}
+
+#[test]
+fn loaded_image_goes_from_a_roomy_disk_only_once_the_cluster_has_removed_it() {
+    use Event::{Dropped, Held, Response, Restore};
+    const UNKNOWN: Event = Response(None);
+    const KNOWN: Event = Response(Some(Redundancy::Enough));
+    let cases: [(&[Event], bool); 7] = [
+        (&[Dropped, UNKNOWN], true),
+        (&[Dropped], false),
+        (&[Dropped, KNOWN], false),
+        (&[Dropped, UNKNOWN, KNOWN], false),
+        (&[Dropped, UNKNOWN, Held, Dropped], false),
+        (&[Dropped, UNKNOWN, Restore, Dropped], false),
+        (&[Restore, Dropped, UNKNOWN], false),
+    ];
+    for (events, goes) in cases {
+        let evidence = evidence(events, BTreeSet::new());
+        assert_eq!(evidence.may_delete(Found::Image(ID)), goes, "{events:?}");
+    }
 }
