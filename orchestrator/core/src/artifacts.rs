@@ -17,7 +17,7 @@ use crate::task_state::TaskState;
 /// The number of nodes that keep each artifact.
 pub const COPIES: usize = 2;
 /// How long an unused artifact without a name stays: clients upload before they deploy.
-const GRACE_PERIOD: Duration = Duration::from_secs(3600);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(3600);
 
 /// The artifacts that a task still needs: its image until its container exists, and its files.
 pub fn needed_by<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Artifact>> {

@@ -19,7 +19,12 @@ impl Plan {
     /// Gives way to a newer plan, whose steps have the effects of a dry run. `files` has the
     /// services in that command's Compose files.
     pub fn yield_to(&mut self, newer: &Self, files: &Graph) {
-        let deletes_data = |step: &Step| matches!(step.action, Action::RemoveVolumes(_));
+        let deletes_data = |step: &Step| {
+            matches!(
+                step.action,
+                Action::RemoveVolumes(_) | Action::ForgetProject
+            )
+        };
         // A rollback selects no job, but the bad deployment must not run its migration either.
         let is_undone = self.is_deployment() && newer.verb == Verb::Rollback;
         if is_undone || (!newer.takes_down() && self.steps.iter().any(deletes_data)) {

@@ -15,6 +15,7 @@ pub mod readiness;
 pub mod record;
 pub mod request;
 pub mod selection;
+pub mod teardown;
 #[cfg(test)]
 mod tests;
 pub mod translate;

@@ -77,6 +77,8 @@ pub enum Action {
     RemoveVolumes(Names),
     /// Removes what is known about the deleted data.
     ForgetData,
+    /// Removes the history, the home node and the earlier versions of a project without services.
+    ForgetProject,
 }
 
 /// The kind of an object.

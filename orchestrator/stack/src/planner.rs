@@ -246,7 +246,10 @@ impl Planner<'_> {
             after = After::success(&[self.push(deletion, "", after)]);
         }
         if removal.forgets_data {
-            self.push(Action::ForgetData, "", after);
+            after = After::success(&[self.push(Action::ForgetData, "", after)]);
+        }
+        if removal.forgets_project {
+            self.push(Action::ForgetProject, "", after);
         }
     }
 

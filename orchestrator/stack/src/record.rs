@@ -23,8 +23,10 @@ pub struct Record {
     pub configs: Names,
     /// The configs that describe its data, and stay as long as that does.
     pub kept_configs: Names,
-    /// The pushed images that are named after it, and that its services have run.
+    /// The images that it has pushed, and those named after it that its services have run.
     pub images: Names,
+    /// The digests of the stored images and files of all its versions.
+    pub artifacts: Names,
     /// The ID of the node for the services that depend on one host.
     pub home: Option<String>,
     /// What its services had when they were removed.

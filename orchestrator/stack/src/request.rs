@@ -100,6 +100,8 @@ pub struct Removal {
     pub volumes: Names,
     /// Whether the configs that describe the data go too, once the volumes are gone.
     pub forgets_data: bool,
+    /// Whether its history, its home node and its earlier images and files go at the end.
+    pub forgets_project: bool,
     /// For `stack prune`: the stack must have slept since this time, in nanoseconds since the Unix
     /// epoch.
     pub asleep_since: Option<u64>,

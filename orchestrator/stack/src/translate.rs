@@ -41,6 +41,8 @@ pub struct ServiceFacts {
     pub labels: Labels,
     /// Its image, with or without a digest.
     pub image: String,
+    /// See [`Record::artifacts`].
+    pub artifacts: Names,
     /// See [`Member::created_at`].
     pub created_at: u64,
     /// See [`Member::is_stopped`].
@@ -117,6 +119,7 @@ impl Record {
             if rest.is_some_and(|rest| rest.starts_with(['-', '_', '/'])) {
                 self.images.insert(image.to_owned());
             }
+            self.artifacts.extend(service.artifacts.iter().cloned());
             self.services.insert(service.name.clone(), member);
         }
         self.networks.clone_from(&objects.networks);

@@ -108,6 +108,7 @@ pub async fn push(
         platform: Some(platform),
         volumes,
         name,
+        stack: owner(&params),
     };
     caller.run(&manager, Command::PutArtifact(upload)).await?;
     Ok(Json(Pushed { id, warnings }))
@@ -118,6 +119,7 @@ pub async fn push_files(
     State(api): State<Api>,
     caller: Caller,
     Path(digest): Path,
+    params: Params,
 ) -> Result<(), ApiError> {
     let (member, manager) = api.managing_member()?;
     let (digest, store): (Digest, _) = (digest.parse()?, api.store());
@@ -133,9 +135,15 @@ pub async fn push_files(
         platform: None,
         volumes: Vec::new(),
         name: None,
+        stack: owner(&params),
     };
     caller.run(&manager, Command::PutArtifact(upload)).await?;
     Ok(())
+}
+
+/// The project that a push with `stack=NAME` belongs to.
+fn owner(params: &Params) -> Option<String> {
+    Some(params.text("stack").to_owned()).filter(|stack| !stack.is_empty())
 }
 
 /// `DELETE /orch/images?name=NAME`.

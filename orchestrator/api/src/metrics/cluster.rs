@@ -31,6 +31,13 @@ pub fn describe(manager: &ManagerHandle, sheet: &mut Sheet) {
     sheet.value("orchd_raft_term", "The current Raft term.", leadership.term);
     let help = "The index of the last Raft entry that this manager has applied.";
     sheet.value("orchd_raft_applied_index", help, state.version());
+    let counts = state.counts().into_iter();
+    let counts = counts.map(|(kind, count)| (label("kind", kind), count as u64));
+    sheet.gauge(
+        "orchd_raft_objects",
+        "The number of stored objects.",
+        counts,
+    );
     as_swarm(&state, sheet);
     if leadership.established {
         services(&state, sheet);

@@ -24,6 +24,7 @@ fn push(bench: &mut Bench, number: u8) {
     let architecture = crate::schedule::canonical_architecture(&host.architecture).to_owned();
     let upload = Upload {
         node: bench.node(0),
+        stack: None,
         blobs: [number, 99]
             .map(|byte| Blob {
                 digest: id(byte),

@@ -241,6 +241,7 @@ fn restored_cluster_holds_its_blobs_and_continues_the_schedule_in_a_new_series()
         let digest = Digest([byte; 32]);
         let upload = Upload {
             node: bench.node(1),
+            stack: None,
             blobs: vec![Blob { digest, size: 1 }],
             platform: None,
             volumes: Vec::new(),

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::ControlError;
 use crate::artifacts;
 use crate::ids::NodeId;
-use crate::objects::artifact::{Blob, CopyState, Platform};
+use crate::objects::artifact::{Blob, CopyState, Digest, Platform};
 use crate::objects::task::ContainerSpec;
-use crate::objects::{Artifact, ImageRef, Meta, Service, ServiceSpec};
+use crate::objects::{Artifact, ImageRef, Level, Meta, Service, ServiceSpec, Stack};
 use crate::schedule::canonical_architecture;
 use crate::store::{ObjectKey, State, Tx};
 
@@ -26,6 +26,9 @@ pub struct Upload {
     pub volumes: Vec<String>,
     /// The name that means this image from now on.
     pub name: Option<String>,
+    /// The project that it belongs to. Level 6; ignored below that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
 }
 
 /// The name under which an image is stored.
@@ -66,7 +69,7 @@ pub fn put_artifact(tx: &mut Tx<'_>, upload: Upload) -> Result<(), ControlError>
         });
     artifact.unconfirmed.remove(&upload.node);
     artifact.holders.insert(upload.node, CopyState::Stored);
-    if let Some(name) = name {
+    if let Some(name) = name.clone() {
         let previous = tx
             .pushed_image(&ImageRef::parse(&name))
             .filter(|old| old.id != id);
@@ -87,7 +90,38 @@ pub fn put_artifact(tx: &mut Tx<'_>, upload: Upload) -> Result<(), ControlError>
         artifact.names.insert(name);
     }
     artifacts::store(tx, artifact);
+    if let Some(stack) = upload.stack {
+        record_push(tx, stack, id, name);
+    } else if let Some(name) = name {
+        disown(tx, &name);
+    }
     Ok(())
+}
+
+/// A project owns what it has pushed, even if no service ever runs that.
+fn record_push(tx: &mut Tx<'_>, name: String, id: Digest, image: Option<String>) {
+    if tx.level() < Level::SIXTH {
+        return;
+    }
+    let known = tx.stack(&name).map(|known| Stack::clone(known));
+    let mut stack = Stack {
+        name,
+        ..known.unwrap_or_default()
+    };
+    stack.record.artifacts.insert(id.to_string());
+    stack.record.images.extend(image);
+    tx.put(stack);
+}
+
+/// A name that a user has pushed by hand no longer means what a project has built.
+fn disown(tx: &mut Tx<'_>, image: &str) {
+    let owners = tx
+        .stacks()
+        .filter(|stack| stack.record.images.contains(image));
+    for mut stack in Vec::from_iter(owners.map(|stack| Stack::clone(stack))) {
+        stack.record.images.remove(image);
+        tx.put(stack);
+    }
 }
 
 /// Removes a name, and with the last one the image, unless a rollback or a task still needs it.

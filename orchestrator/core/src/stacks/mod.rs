@@ -15,6 +15,7 @@ use orch_stack::readiness::Failure;
 use orch_stack::record::Removed;
 use orch_stack::watch::Watch;
 
+use crate::artifacts::GRACE_PERIOD;
 use crate::control::stack::history::{self, Monitoring};
 use crate::control::stack::{advance, changed_stacks, refresh};
 use crate::ids::PlanId;
@@ -188,11 +189,17 @@ fn sweep(tx: &mut Tx<'_>) {
         record
             .images
             .retain(|name| state.pushed_image(&ImageRef::parse(name)).is_some());
+        record
+            .artifacts
+            .retain(|id| id.parse().is_ok_and(|id| state.artifact(&id).is_some()));
+        // After the grace period, an artifact is either collected or in use elsewhere.
+        let has_artifacts = !record.images.is_empty()
+            || (!record.artifacts.is_empty() && now.since(stored.meta.updated_at) < GRACE_PERIOD);
         let is_empty = record.services.is_empty() && record.volumes.is_empty();
         if is_empty && record.kept_configs.is_empty() {
             record.removed = Removed::default();
         }
-        if is_empty && record.home.is_none() {
+        if is_empty && !has_artifacts && record.home.is_none() {
             for entry in state.history(&stack.name) {
                 tx.remove(ObjectKey::History(entry.key.clone()));
             }

@@ -136,6 +136,11 @@ macro_rules! stored_kinds {
         }
 
         impl State {
+            /// The number of objects in each table.
+            pub fn counts(&self) -> std::collections::BTreeMap<&'static str, usize> {
+                [$((stringify!($table), self.$table.len()),)+].into()
+            }
+
             /// The cluster, once initialised.
             pub fn cluster(&self) -> Option<&Arc<Cluster>> {
                 self.cluster.as_ref()

@@ -274,6 +274,12 @@ fn sleep_after(text: &str) -> Result<String, &'static str> {
 /// `compose down`
 #[derive(Debug, Args)]
 pub struct ComposeDown {
+    /// Remove all that the project has made, also its data directories, images and history
+    #[arg(long, conflicts_with = "services")]
+    pub all: bool,
+    /// With --all, do not prompt for confirmation
+    #[arg(short, long, requires = "all")]
+    pub yes: bool,
     /// Also remove its named and anonymous volumes from all nodes; data directories stay
     #[arg(short, long)]
     pub volumes: bool,

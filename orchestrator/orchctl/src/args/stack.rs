@@ -70,12 +70,37 @@ pub struct StackPrune {
     /// Also remove their volumes and data directories from all nodes, except shared ones
     #[arg(long)]
     pub volumes: bool,
-    /// Also remove the pushed images that are named after them
+    /// Also remove their pushed images, except shared ones
     #[arg(long)]
     pub images: bool,
     /// Do not prompt for confirmation
     #[arg(short, long)]
     pub force: bool,
+    /// Only list what would be removed
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Consider only these stacks; a name may end with *, as in 'shop-*'
+    #[arg(value_name = "STACK", value_parser = parse_pattern)]
+    pub stacks: Vec<String>,
+}
+
+impl StackPrune {
+    /// Whether the command line includes the stack with this name.
+    pub fn selects(&self, name: &str) -> bool {
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == pattern,
+        };
+        self.stacks.is_empty() || self.stacks.iter().any(matches)
+    }
+}
+
+fn parse_pattern(text: &str) -> Result<String, &'static str> {
+    let prefix = text.strip_suffix('*').unwrap_or(text);
+    if prefix.is_empty() || prefix.contains(['*', '?', '[']) {
+        return Err("expected a stack's name, or its beginning followed by *");
+    }
+    Ok(text.to_owned())
 }
 
 /// The stacks of `stack sleep` and `stack wake`.

@@ -38,6 +38,7 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/stacks/{name}/sleep", Deployer, "stack.sleep").of(Stack),
     change("POST /orch/stacks/{name}/wake", Deployer, "stack.wake").of(Stack),
     read("GET /orch/stacks/{name}/record", Deployer, "stack.inspect").of(Stack),
+    read("GET /orch/stacks/{name}/shared", Deployer, "stack.inspect").of(Stack),
     view("GET /orch/stacks/{name}/history", "stack.history", "Deployment").of(Stack),
     change("POST /orch/stacks/{name}/rollback", Deployer, "stack.rollback").of(Stack),
     read("POST /orch/stacks/{name}/preview", Deployer, "stack.check").of(Stack),

@@ -70,7 +70,7 @@ fn part(before: &State, after: &State, step: &Step) -> Option<Change> {
             change.objects = names.iter().cloned().collect();
             "volume.remove"
         }
-        Action::Await(_) | Action::ForgetData => return None,
+        Action::Await(_) | Action::ForgetData | Action::ForgetProject => return None,
     });
     Some(change)
 }

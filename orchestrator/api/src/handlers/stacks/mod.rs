@@ -24,6 +24,7 @@ use orch_stack::history::Origin;
 use orch_stack::plan::StepState;
 use orch_stack::readiness::{Readiness, judge};
 use orch_stack::request::Operation;
+use orch_stack::teardown::Shared;
 use serde_json::Value;
 
 use super::images::Posted;
@@ -45,6 +46,7 @@ type PlanPath = Result<extract::Path<(String, String)>, PathRejection>;
 pub fn routes() -> Router<Api> {
     Router::new()
         .route("/orch/stacks/{name}/record", get(inspect))
+        .route("/orch/stacks/{name}/shared", get(shared))
         .route("/orch/stacks/{name}/history", get(history::list))
         .route("/orch/stacks/{name}/rollback", post(history::rollback))
         .route("/orch/stacks/{name}/preview", post(preview::preview))
@@ -71,6 +73,12 @@ async fn inspect(State(api): State<Api>, Path(name): Path) -> Result<Json<orch::
         version: stack.version,
         record: stack.record,
     }))
+}
+
+async fn shared(State(api): State<Api>, Path(name): Path) -> Result<Json<Shared>, ApiError> {
+    let state = api.manager()?.state();
+    let stack = current_stack(&state, &name);
+    Ok(Json(control::stack::shared(&state, &stack)))
 }
 
 /// Responds with 409 if the request is stale.

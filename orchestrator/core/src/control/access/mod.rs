@@ -316,6 +316,9 @@ impl Deployer<'_> {
             Command::ReplaceFile { id, spec, .. } => self.check_file_change(id, Some(&spec.labels)),
             Command::RemoveFile(id) => self.check_file_change(id, None),
             Command::PutArtifact(upload) => {
+                if let Some(stack) = &upload.stack {
+                    self.stack(Some(stack))?;
+                }
                 upload.name.iter().try_for_each(|it| self.check_push(it))
             }
             Command::RemoveImage(name) => self.check_push(name),

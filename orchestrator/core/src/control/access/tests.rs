@@ -145,6 +145,7 @@ impl Scene {
     fn upload(&self, name: &str) -> Upload {
         Upload {
             node: self.world.node(0),
+            stack: None,
             blobs: vec![Blob {
                 digest: Digest([7; 32]),
                 size: 1,

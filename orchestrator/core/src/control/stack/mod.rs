@@ -7,6 +7,7 @@ mod record;
 mod restored;
 mod rollback;
 mod steps;
+mod teardown;
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,7 @@ pub(crate) use record::{changed_stacks, refresh};
 pub use rollback::{PreparedRollback, Rollback};
 use serde::{Deserialize, Serialize};
 pub(crate) use steps::advance;
+pub use teardown::shared;
 
 use super::{Actor, ControlError, StackPart};
 use crate::allocate::fixed;
@@ -32,6 +34,7 @@ use crate::objects::token::stack_of;
 use crate::objects::{Meta, PlanInput, Service, SleepPhase, Stack, StackPlan};
 use crate::store::{Entropy, ObjectKey, State, Tx};
 use crate::time::Timestamp;
+use crate::volume_binding::drop_claims;
 
 /// The most unfinished plans of a stack, and the most finished ones that it keeps.
 const MAX_PLANS: usize = 64;
@@ -225,6 +228,12 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
                 if deleted.errors.is_empty() {
                     let gone = names - &deleted.kept;
                     stack.record.volumes.retain(|name, _| !gone.contains(name));
+                    // No report will show the end of a volume that was never reported.
+                    for name in &gone {
+                        if !tx.nodes().any(|node| node.has_volume(name)) {
+                            drop_claims(tx, name);
+                        }
+                    }
                 }
                 tx.put(stack);
                 stored.plan.end(index, Ok(Some(Effect::Deleted(deleted))));

@@ -203,10 +203,13 @@ fn facts(state: &State, service: &Service, record: &Record) -> ServiceFacts {
         });
         (shown, of_slots.chain(of_tasks).collect())
     };
+    let digests = container.archives().chain(container.pinned_digest());
+    let stored = digests.filter(|id| state.artifact(id).is_some());
     ServiceFacts {
         name: spec.name.clone(),
         labels: spec.labels.to_source(),
         image: container.image.clone(),
+        artifacts: stored.map(|id| id.to_string()).collect(),
         created_at: service.meta.created_at.as_nanos(),
         is_stopped,
         is_scheduled: service.runs.is_some(),

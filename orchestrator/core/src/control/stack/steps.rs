@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use orch_stack::Names;
-use orch_stack::labels::StopSwitch;
+use orch_stack::labels::{HOME_SUFFIX, StopSwitch};
 use orch_stack::plan::{Action, Effect, Kind, StepState};
 use orch_stack::readiness::{Baseline, Failure};
 use orch_stack::record::Removed;
 use orch_stack::request::Verb;
 
 use super::record::{self, current_stack, record_changes};
-use super::{failed_job, history, restored};
+use super::{failed_job, history, restored, teardown};
 use crate::consensus::Group;
 use crate::control::command::run_unrecorded;
 use crate::control::file::is_restorable;
@@ -96,6 +96,8 @@ fn record_steps(tx: &mut Tx<'_>, stored: &StackPlan, begun: &[usize]) {
                 }
             }
             (record.removed, record.unreadable) = (Removed::default(), None);
+        } else if step.action == Action::ForgetProject {
+            teardown::forget(tx, &mut stack);
         }
     }
     record::store(tx, stack);
@@ -160,6 +162,7 @@ pub(super) fn begin(
         (Action::Remove(kind), _) => executor.remove(*kind, &step.name),
         (Action::RemoveVolumes(names), _) => executor.allow_deletion(names),
         (Action::ForgetData, _) => executor.allow_forgetting(),
+        (Action::ForgetProject, _) => executor.release_home(),
     }
 }
 
@@ -427,6 +430,24 @@ impl Executor<'_, '_> {
             if let Some(command) = self.removal(Kind::Config, &name) {
                 self.authorize(&command)?;
             }
+        }
+        Ok(Begun::with(Effect::Changed, None))
+    }
+
+    /// The part of forgetting a project that needs rights. [`record_steps`] does the rest.
+    fn release_home(&mut self) -> Result<Begun, ControlError> {
+        let record = current_stack(self.tx, self.stack).record;
+        if let Some(service) = record.services.keys().next() {
+            return Err(ControlError::FailedPrecondition(format!(
+                "the project still has the service {service}: run the command again"
+            )));
+        }
+        let name = format!("{}{HOME_SUFFIX}", self.stack);
+        if record.home.is_some()
+            && let Some(config) = self.tx.file_by_name(FileKind::Config, &name).cloned()
+            && let Err(reason) = self.run(Command::RemoveFile(config.id.clone()))
+        {
+            return Ok(Begun::with(Effect::Kept(reason.to_string()), None));
         }
         Ok(Begun::with(Effect::Changed, None))
     }

@@ -23,6 +23,7 @@ fn push(bench: &mut Bench, number: u8, name: &str, architecture: &str) {
 fn upload(bench: &Bench, number: u8, name: &str, architecture: &str) -> Upload {
     Upload {
         node: bench.node(0),
+        stack: None,
         blobs: vec![Blob {
             digest: Digest([number; 32]),
             size: 1,

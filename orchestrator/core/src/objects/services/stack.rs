@@ -10,7 +10,7 @@ use crate::ids::{PlanId, TokenId};
 use crate::objects::token::Rights;
 use crate::objects::{Meta, RegistryCredentials, ServiceSpec};
 
-/// A Compose project. It exists while it has services or data.
+/// A Compose project. It exists while it has services, data or images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stack {
     /// Its name.

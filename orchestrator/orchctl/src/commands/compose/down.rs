@@ -9,15 +9,17 @@ use orch_stack::labels::{ANONYMOUS, PROJECT, is_of_replica, owner_of_anonymous};
 use orch_stack::record::OwnedVolume;
 use orch_stack::request::{Operation, Removal};
 use orch_stack::selection::Selection;
+use orch_stack::teardown::Teardown;
 
 use super::plans::{self, Submission};
-use super::stored::StoredProject;
+use super::stored::{STORED_STACKS, Source, StoredProject};
 use super::target::Target;
+use super::teardown::{self, BuiltImages, image_of, may_mount, pushed_images};
 use super::tool::{self, Tool};
 use super::{Cluster, dry_run, lifecycle, orphans};
 use crate::args::{ComposeDown, ComposeRm, ProjectFlags, RemovedImages};
 use crate::client::{self, Client};
-use crate::commands::{image, stack};
+use crate::commands::stack;
 use crate::model::Service;
 use crate::progress::sleep;
 use crate::{input, output};
@@ -29,6 +31,9 @@ pub(super) async fn down(
     is_dry_run: bool,
 ) -> Result<()> {
     let client = &cluster.client;
+    if args.all {
+        return Box::pin(down_all(client, flags, args, is_dry_run)).await;
+    }
     let mut target = Target::find(flags, &args.services, args.remove_orphans)?;
     if !args.remove_orphans
         && target.selection.files.is_some()
@@ -72,6 +77,101 @@ pub(super) async fn down(
         return dry_run::removal(&prepare().await?);
     }
     plans::run(client, prepare).await
+}
+
+/// `down --all`
+async fn down_all(
+    client: &Client,
+    flags: &ProjectFlags,
+    args: &ComposeDown,
+    is_dry_run: bool,
+) -> Result<()> {
+    let name = Target::project_name(flags)?;
+    let (project, listed) = find_all(client, flags, &name).await?;
+    let built = BuiltImages::find(client, &name, &listed.removal.images).await?;
+    let mut lines = teardown::lines(&project, &listed);
+    lines.extend(built.lines());
+    teardown::mention_kept(&listed);
+    if lines.is_empty() && matches!(project.source, Source::Leader(0)) {
+        output::diagnostic(&format!("Nothing found in stack: {name}"));
+        return Ok(());
+    }
+    lines.push("  its history, with the images and files of earlier versions".to_owned());
+    let verb = if is_dry_run { "Would" } else { "Going to" };
+    output::line(&format!(
+        "{verb} remove project {name}:\n{}",
+        lines.join("\n")
+    ))?;
+    if is_dry_run {
+        return Ok(());
+    }
+    ensure!(
+        args.yes || input::agreed("Remove all of these? [y/N] ")?,
+        "nothing was removed; to remove without a prompt, add --yes"
+    );
+    let prepare = async || {
+        // The question may have been open for hours.
+        let (project, current) = find_all(client, flags, &name).await?;
+        ensure!(
+            args.yes
+                || teardown::lines(&project, &current)
+                    .iter()
+                    .all(|line| lines.contains(line)),
+            "nothing was removed, because project {name} has changed: run the command again"
+        );
+        Ok(Submission {
+            stop_timeout: args.timeout.timeout,
+            ..Submission::new(
+                project,
+                Operation::Remove(current.removal),
+                Graph::default(),
+            )
+        })
+    };
+    let outcome = plans::run(client, prepare).await;
+    // Even after a failure: a second attempt would not know the names that the cluster has removed.
+    let images = &listed.removal.images;
+    let has_removed = |pushed: Names| !images.is_empty() && pushed.is_disjoint(images);
+    if outcome.is_ok() || pushed_images(client).await.is_ok_and(has_removed) {
+        return outcome.and(built.remove().await);
+    }
+    outcome
+}
+
+async fn find_all(
+    client: &Client,
+    flags: &ProjectFlags,
+    name: &str,
+) -> Result<(StoredProject, Teardown)> {
+    let (mut project, whole) = (
+        StoredProject::read(client, name).await?,
+        Selection::default(),
+    );
+    ensure!(
+        project.level >= STORED_STACKS,
+        "down --all needs feature level {STORED_STACKS}: upgrade all nodes, or use --volumes and \
+         --rmi instead"
+    );
+    let found = project.ask_nodes(client).await?;
+    found
+        .errors
+        .iter()
+        .for_each(|error| output::warn_once(error));
+    // As for `--volumes`, local files can add restored volumes, and declare others as external.
+    let recorded = whole.volumes(&project.record);
+    let selected = selected_volumes(flags, &whole, &project, &found.volumes);
+    for volume in &recorded - &selected {
+        project.record.volumes.insert(volume, OwnedVolume::External);
+    }
+    for volume in &selected - &recorded {
+        project
+            .record
+            .volumes
+            .insert(volume.clone(), OwnedVolume::Named(volume));
+    }
+    let mut teardown = teardown::find(client, &project, &found).await?;
+    teardown.removal.services.extend(project.upcoming(&whole));
+    Ok((project, teardown))
 }
 
 /// The volumes of `--volumes`. Those that were restored for the project, and never mounted, are not
@@ -207,7 +307,7 @@ pub async fn remove_if_project(client: &Client, name: &str) -> Result<bool> {
 
 /// Takes the volumes that remaining services mount out of a removal, and returns them. The manager
 /// also spares those of services that the caller does not see.
-pub(super) async fn spare_used_volumes(client: &Client, removal: &mut Removal) -> Result<Names> {
+async fn spare_used_volumes(client: &Client, removal: &mut Removal) -> Result<Names> {
     let mut remaining: Vec<Service> = client.get("/services").json().await?;
     remaining.retain(|service| !removal.services.contains(&service.spec.name));
     let is_used = |volume: &String| remaining.iter().any(|service| may_mount(service, volume));
@@ -216,23 +316,6 @@ pub(super) async fn spare_used_volumes(client: &Client, removal: &mut Removal) -
         .partition(is_used);
     removal.volumes = free;
     Ok(used)
-}
-
-fn may_mount(service: &Service, volume: &str) -> bool {
-    let mut mounts = service.spec.task_template.container_spec.mounts.iter();
-    mounts.any(|mount| mount.source == volume || is_of_replica(volume, &mount.source))
-}
-
-/// The names of all images in the cluster.
-pub(super) async fn pushed_images(client: &Client) -> Result<Names> {
-    let artifacts = image::artifacts(client).await?.into_iter();
-    Ok(artifacts.flat_map(|artifact| artifact.names).collect())
-}
-
-/// The name of a service's image, without its digest.
-pub(super) fn image_of(service: &Service) -> &str {
-    let image = &service.spec.task_template.container_spec.image;
-    image.split('@').next().unwrap_or_default()
 }
 
 fn declared_images(flags: &ProjectFlags, named: &[String], kind: RemovedImages) -> Result<Names> {

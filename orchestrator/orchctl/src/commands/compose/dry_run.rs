@@ -61,7 +61,11 @@ fn print(submission: &Submission, preview: Option<&Preview>) -> Result<()> {
                     .iter()
                     .map(|name| format!("Would remove volume {name}")),
             ),
-            Action::Start | Action::Await(_) | Action::Stop | Action::ForgetData => {}
+            Action::Start
+            | Action::Await(_)
+            | Action::Stop
+            | Action::ForgetData
+            | Action::ForgetProject => {}
         }
     }
     Ok(lines.iter().try_for_each(|line| output::line(line))?)

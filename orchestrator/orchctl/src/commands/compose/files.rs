@@ -12,6 +12,7 @@ use orch_content::pack::Tree;
 use orch_content::{Blob, Digest};
 
 use super::inventory::{self, is_placeholder};
+use super::stored::{STORED_STACKS, StoredProject};
 use crate::client::Client;
 use crate::commands::image;
 use crate::project::decision::{Case, Decision, Facts, Notice};
@@ -324,6 +325,7 @@ impl Files {
     pub async fn push(
         &mut self,
         client: &Client,
+        project: &StoredProject,
         needed: &BTreeSet<PathBuf>,
     ) -> Result<BTreeSet<Digest>> {
         let (stored, mut pushed) = (image::artifacts(client).await?, BTreeSet::new());
@@ -336,10 +338,15 @@ impl Files {
             let is_stored = stored
                 .iter()
                 .any(|artifact| artifact.id == id && super::is_available(artifact));
-            if !is_stored && let Some((tree, blob)) = self.archives.remove(&id) {
+            // The same files of another project could go with that one before they are deployed.
+            let is_foreign = project.level >= STORED_STACKS
+                && !project.record.artifacts.contains(&id.to_string());
+            if (is_foreign || !is_stored)
+                && let Some((tree, blob)) = self.archives.remove(&id)
+            {
                 let blob = blob.map_or_else(|| tree.blob(), Ok)?;
                 if blob.digest == id {
-                    image::push_files(client, &shown(key), tree, blob).await?;
+                    image::push_files(client, &project.name, &shown(key), tree, blob).await?;
                     pushed.insert(id);
                 }
             }

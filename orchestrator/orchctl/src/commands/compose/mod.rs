@@ -35,6 +35,7 @@ mod secrets;
 mod stored;
 mod target;
 mod task;
+mod teardown;
 mod tool;
 mod tracking;
 mod up;

@@ -273,8 +273,11 @@ impl Prepared {
     pub async fn send(&mut self, cluster: &Cluster) -> Result<()> {
         self.files
             .warn_of_left_out(&self.project, &self.directories);
-        self.pushed
-            .extend(self.files.push(&cluster.client, &self.directories).await?);
+        self.pushed.extend(
+            self.files
+                .push(&cluster.client, &self.stored, &self.directories)
+                .await?,
+        );
         host::remove_former_networks(&cluster.client, &self.project.name).await?;
         if let Some(home) = &self.home {
             home.remember(&cluster.client).await?;

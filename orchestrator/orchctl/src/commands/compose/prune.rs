@@ -1,23 +1,19 @@
-//! `stack prune`: `down` for the stacks that have slept for long, without their files.
+//! `stack prune`: `down --all` for the stacks that have slept for long.
 //!
-//! Of what a stack owns, only that is removed which is named after it and used by no other. The
-//! rest may be shared between branches.
+//! It often runs unattended, so it also keeps the volumes, networks, secrets and configs that lack
+//! their stack's prefix.
 
 use anyhow::{Result, ensure};
-use orch_api_types::orch::{Sleep, SleepPhase};
-use orch_stack::Names;
+use orch_api_types::orch::{Sleep, SleepPhase, StackVolumes};
 use orch_stack::graph::Graph;
-use orch_stack::record::OwnedVolume;
 use orch_stack::request::{Operation, Removal};
-use orch_stack::selection::Selection;
 
-use super::down;
 use super::plans::{self, Submission};
 use super::stored::{StoredProject, nanoseconds};
+use super::teardown;
 use crate::args::StackPrune;
 use crate::client::Client;
 use crate::commands::{fail_with, warn};
-use crate::model::Service;
 use crate::stack::full_name;
 use crate::{input, output, view};
 
@@ -25,6 +21,7 @@ pub async fn run(client: Client, args: &StackPrune) -> Result<()> {
     let mut candidates = Vec::new();
     for sleep in client.get_orch("/sleep").json::<Vec<Sleep>>().await? {
         if sleep.phase == SleepPhase::Asleep
+            && args.selects(&sleep.name)
             && sleep.seconds >= args.asleep.0
             && let Some(removal) = list(&client, &sleep, args).await?
         {
@@ -33,6 +30,9 @@ pub async fn run(client: Client, args: &StackPrune) -> Result<()> {
     }
     if candidates.is_empty() {
         return Ok(output::line("No stacks to remove")?);
+    }
+    if args.dry_run {
+        return Ok(());
     }
     ensure!(
         args.force || input::agreed("Remove all of these? [y/N] ")?,
@@ -68,31 +68,26 @@ async fn list(client: &Client, sleep: &Sleep, args: &StackPrune) -> Result<Optio
         return Ok(None);
     }
     output::line(&format!("{name}: {}", view::sleep_state(sleep)))?;
-    let mut removal = Selection::default().removal(&project.record);
-    (removal.asleep_since, removal.forgets_data) = (Some(nanoseconds(&sleep.since)?), args.volumes);
+    let mut found = StackVolumes::default();
     if args.volumes {
-        let found = project.ask_nodes(client).await?;
+        found = project.ask_nodes(client).await?;
         warn(&found.errors);
         // Without labels, a node has not responded. Its data would be left without a stack.
         if found.volumes.iter().any(|copy| copy.labels.is_empty()) {
             output::line("  is kept until the nodes of its volumes respond")?;
             return Ok(None);
         }
-        removal
-            .volumes
-            .extend(found.volumes.into_iter().map(|copy| copy.name));
-        removal.volumes.retain(|name| {
-            project
-                .record
-                .volumes
-                .get(name)
-                .is_some_and(|kind| *kind != OwnedVolume::External)
-        });
-        down::spare_used_volumes(client, &mut removal).await?;
     }
-    if args.images {
-        removal.images = unshared_images(client, &project).await?;
+    let is_found = |volume: &String| found.volumes.iter().any(|copy| copy.name == *volume);
+    project.record.volumes.retain(|volume, _| is_found(volume));
+    if !args.images {
+        project.record.images.clear();
     }
+    let mut teardown = teardown::find(client, &project, &found).await?;
+    let removal = &mut teardown.removal;
+    removal.asleep_since = Some(nanoseconds(&sleep.since)?);
+    removal.forgets_data = args.volumes;
+    removal.forgets_project &= args.volumes && args.images;
     for names in [
         &mut removal.volumes,
         &mut removal.secrets,
@@ -101,22 +96,9 @@ async fn list(client: &Client, sleep: &Sleep, args: &StackPrune) -> Result<Optio
     ] {
         names.retain(|object| object.starts_with(&full_name(name, "")));
     }
-    for (noun, names) in [("volume", &removal.volumes), ("image", &removal.images)] {
-        names
-            .iter()
-            .try_for_each(|name| output::line(&format!("  {noun} {name}")))?;
-    }
-    Ok(Some(removal))
-}
-
-async fn unshared_images(client: &Client, project: &StoredProject) -> Result<Names> {
-    let mut images = &project.record.images & &down::pushed_images(client).await?;
-    for service in client.get("/services").json::<Vec<Service>>().await? {
-        if !project.services.contains_key(&service.spec.name) {
-            images.remove(down::image_of(&service));
-        }
-    }
-    Ok(images)
+    output::line(&teardown::lines(&project, &teardown).join("\n"))?;
+    teardown::mention_kept(&teardown);
+    Ok(Some(teardown.removal))
 }
 
 /// The question may have been open for hours. The leader checks this again as it removes the stack.

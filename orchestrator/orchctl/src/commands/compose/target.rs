@@ -56,6 +56,15 @@ impl Target {
         })
     }
 
+    /// The project's name. The files are read only if neither `-p` nor the environment has it.
+    pub fn project_name(flags: &ProjectFlags) -> Result<String> {
+        let given = flags.project_name.clone().filter(|name| !name.is_empty());
+        match given.or_else(|| environment("COMPOSE_PROJECT_NAME")) {
+            Some(name) => Ok(name),
+            None => Ok(Self::find(flags, &[], false)?.project),
+        }
+    }
+
     /// See [`Tool::assign`]. A project without files has only the variables of this process.
     pub fn assign(&self, entries: &mut Vec<String>) -> Result<()> {
         if self.selection.files.is_some() {

@@ -71,6 +71,8 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeWait) ->
             ..flags.clone()
         };
         let removal = ComposeDown {
+            all: false,
+            yes: false,
             volumes: false,
             remove_orphans: true,
             rmi: None,

@@ -60,7 +60,7 @@ async fn push_all(
     let push_one = async |name: &str| {
         let found = Engine::find(&engines, name).await?;
         let (engine, image) = found.with_context(|| not_found(name, &engines))?;
-        push(client, engine, (&image, platform), (name, true)).await
+        push(client, engine, (&image, platform), (name, true), None).await
     };
     let (mut pushed, mut failures) = (BTreeSet::new(), Vec::new());
     for name in names {

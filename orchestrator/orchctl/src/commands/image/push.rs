@@ -33,12 +33,13 @@ pub async fn artifacts(client: &Client) -> Result<Vec<Artifact>> {
 }
 
 /// Pushes an image of an engine, and gives it the name `label` if `is_named`. Returns its ID in the
-/// cluster.
+/// cluster. It belongs to the `project`, if there is one.
 pub async fn push(
     client: &Client,
     engine: &Engine,
     (image, platform): (&Image, Option<&Platform>),
     (label, is_named): (&str, bool),
+    project: Option<&str>,
 ) -> Result<Digest> {
     let nodes = NodePlatforms::read(client).await?;
     let platform = platform.or_else(|| nodes.variant_of(image));
@@ -48,6 +49,7 @@ pub async fn push(
     }
     let call = client
         .post_orch("/images")
+        .query("stack", project.unwrap_or_default())
         .query("name", if is_named { label } else { "" });
     let pushing = async {
         let call = match engine.is_managers {
@@ -112,8 +114,14 @@ async fn upload_image(
     Ok(id)
 }
 
-/// Pushes the archive of a directory. `blob` is what it must turn out to be.
-pub async fn push_files(client: &Client, label: &str, tree: Tree, blob: Blob) -> Result<()> {
+/// Pushes the archive of a project's directory. `blob` is what it must turn out to be.
+pub async fn push_files(
+    client: &Client,
+    project: &str,
+    label: &str,
+    tree: Tree,
+    blob: Blob,
+) -> Result<()> {
     let pushing = async {
         if !missing(client, &[blob.digest]).await?.is_empty() {
             upload(client, label, blob, move |out| tree.write(out)).await?;
@@ -121,6 +129,7 @@ pub async fn push_files(client: &Client, label: &str, tree: Tree, blob: Blob) ->
         anyhow::Ok(
             client
                 .post_orch(&format!("/files/{}", blob.digest))
+                .query("stack", project)
                 .done()
                 .await?,
         )

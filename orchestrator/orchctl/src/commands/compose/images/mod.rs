@@ -53,6 +53,7 @@ pub enum Build<'a> {
 /// The images of one command.
 pub struct Images<'a> {
     client: &'a Client,
+    project: String,
     engines: Vec<Engine>,
     /// For services without a `platform`, if the default of the engine that builds will not do.
     build_platform: Option<Platform>,
@@ -72,6 +73,7 @@ impl<'a> Images<'a> {
         let engines = image::engines(&cluster.client).await?;
         Ok(Self {
             client: &cluster.client,
+            project: project.to_owned(),
             build_platform: NodePlatforms::for_builds(&cluster.client, engines.first()).await?,
             engines,
             artifacts: image::artifacts(&cluster.client).await?,
@@ -433,7 +435,14 @@ impl<'a> Images<'a> {
         }
         let (engine, platform) = (&self.engines[engine], platform_of(service));
         let variant = (image, platform.as_ref());
-        let id = image::push(self.client, engine, variant, (name, is_named)).await?;
+        let id = image::push(
+            self.client,
+            engine,
+            variant,
+            (name, is_named),
+            Some(&self.project),
+        )
+        .await?;
         self.pushed.insert(id);
         let mut volumes = image.volumes();
         if !image.is_described() {

@@ -150,6 +150,7 @@ impl<'a> Executor<'a> {
                 (effect, Some(self.view(step).await?.before_stop()))
             }
             Action::Remove(kind) => (self.remove(*kind, name).await?, None),
+            Action::ForgetProject => (Effect::Unchanged, None),
             Action::ForgetData => {
                 for name in &project.record.kept_configs {
                     self.remove(Kind::Config, name).await?;

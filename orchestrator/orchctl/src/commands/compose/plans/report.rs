@@ -76,6 +76,10 @@ impl<'a> Report<'a> {
     fn print_effect(&self, index: usize, effect: &Effect) -> Result<()> {
         let Step { action, name, .. } = &self.plan.steps[index];
         let line = match (action, effect) {
+            (Action::ForgetProject, Effect::Kept(reason)) => {
+                output::diagnostic(&format!("Keeping the config of the home node: {reason}"));
+                return Ok(());
+            }
             (_, Effect::Kept(reason)) => {
                 output::diagnostic(&format!("Keeping {name}: {reason}"));
                 return Ok(());
@@ -146,7 +150,9 @@ impl<'a> Report<'a> {
             Action::Deploy { .. } | Action::Start => format!("service {name}"),
             Action::Stop => format!("cannot stop service {name}"),
             Action::Remove(kind) => format!("cannot remove {} {name}", kind.noun()),
-            Action::RemoveVolumes(_) | Action::ForgetData => "cannot remove all data".to_owned(),
+            Action::RemoveVolumes(_) | Action::ForgetData | Action::ForgetProject => {
+                "cannot remove all data".to_owned()
+            }
         }
     }
 

@@ -1,0 +1,169 @@
+//! Finds, lists and removes all that a project has made, for `down --all` and `stack prune`.
+
+use anyhow::{Result, bail};
+use orch_api_types::orch::StackVolumes;
+use orch_stack::Names;
+use orch_stack::labels::{HOME_SUFFIX, PROJECT, is_of_replica};
+use orch_stack::teardown::{KeepReason, Shared, Teardown};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::stored::{STORED_STACKS, StoredProject};
+use crate::client::{Client, segment};
+use crate::commands::image::{self, Engine};
+use crate::model::Service;
+use crate::output;
+
+/// What goes with a project, and what stays. `found` is the result of asking its nodes.
+pub async fn find(
+    client: &Client,
+    project: &StoredProject,
+    found: &StackVolumes,
+) -> Result<Teardown> {
+    let is_stored = project.level >= STORED_STACKS;
+    let shared = if is_stored {
+        let path = format!("/stacks/{}/shared", segment(&project.name));
+        client.get_orch(&path).json().await?
+    } else {
+        shared_with_visible_services(client, project).await?
+    };
+    let mut record = project.record.clone();
+    if !record.images.is_empty() {
+        record.images = &record.images & &pushed_images(client).await?;
+    }
+    let on_nodes = found.volumes.iter().map(|copy| copy.name.clone()).collect();
+    let mut teardown = Teardown::new(&project.name, &record, &shared, &on_nodes);
+    teardown.removal.forgets_project = is_stored;
+    Ok(teardown)
+}
+
+async fn shared_with_visible_services(client: &Client, project: &StoredProject) -> Result<Shared> {
+    let mut shared = Shared::default();
+    for service in client.get("/services").json::<Vec<Service>>().await? {
+        if !project.services.contains_key(&service.spec.name) {
+            let volumes = project.record.volumes.keys();
+            let mounted = volumes.filter(|volume| may_mount(&service, volume));
+            shared.volumes.extend(mounted.cloned());
+            shared.images.insert(image_of(&service).to_owned());
+        }
+    }
+    Ok(shared)
+}
+
+/// Whether some replica of a service has this volume.
+pub fn may_mount(service: &Service, volume: &str) -> bool {
+    let mut mounts = service.spec.task_template.container_spec.mounts.iter();
+    mounts.any(|mount| mount.source == volume || is_of_replica(volume, &mount.source))
+}
+
+/// The names of all images in the cluster.
+pub async fn pushed_images(client: &Client) -> Result<Names> {
+    let artifacts = image::artifacts(client).await?.into_iter();
+    Ok(artifacts.flat_map(|artifact| artifact.names).collect())
+}
+
+/// The name of a service's image, without its digest.
+pub fn image_of(service: &Service) -> &str {
+    let image = &service.spec.task_template.container_spec.image;
+    image.split('@').next().unwrap_or_default()
+}
+
+/// An indented line for each object that goes.
+pub fn lines(project: &StoredProject, teardown: &Teardown) -> Vec<String> {
+    let (removal, mut configs) = (&teardown.removal, teardown.removal.configs.clone());
+    if removal.forgets_data {
+        configs.extend(project.record.kept_configs.iter().cloned());
+    }
+    if removal.forgets_project && project.record.home.is_some() {
+        configs.insert(format!("{}{HOME_SUFFIX}", project.name));
+    }
+    let mut lines = Vec::new();
+    for (noun, names) in [
+        ("service", &removal.services),
+        ("network", &removal.networks),
+        ("secret", &removal.secrets),
+        ("config", &configs),
+        ("volume", &removal.volumes),
+        ("image", &removal.images),
+    ] {
+        lines.extend(names.iter().map(|name| format!("  {noun} {name}")));
+    }
+    lines
+}
+
+/// Says what stays, and why.
+pub fn mention_kept(teardown: &Teardown) {
+    for (name, reason) in &teardown.kept_volumes {
+        output::diagnostic(&format!("Keeping volume {name}: {}", reason.as_str()));
+    }
+    for name in &teardown.kept_images {
+        output::diagnostic(&format!(
+            "Keeping image {name}: {}",
+            KeepReason::Shared.as_str()
+        ));
+    }
+}
+
+/// What Compose has built for a project in the engine that builds.
+pub struct BuiltImages {
+    engine: Option<Engine>,
+    /// Their names, or the IDs of those that have lost theirs to a later build.
+    references: Names,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ImageSummary {
+    id: String,
+    repo_tags: Option<Vec<String>>,
+}
+
+impl BuiltImages {
+    /// Of their names, only the `pushed` ones count: a user has given any others.
+    pub async fn find(client: &Client, project: &str, pushed: &Names) -> Result<Self> {
+        let engine = image::engines(client).await?.into_iter().next();
+        let mut references = Names::new();
+        if let Some(engine) = &engine {
+            let filters = json!({"label": [format!("{PROJECT}={project}")]}).to_string();
+            let call = engine.client.get("/images/json").query("filters", &filters);
+            for image in call.json::<Vec<ImageSummary>>().await? {
+                let tags = image.repo_tags.unwrap_or_default();
+                if tags.iter().all(|tag| tag == "<none>:<none>") {
+                    references.insert(image.id);
+                }
+                references.extend(tags.into_iter().filter(|tag| pushed.contains(tag)));
+            }
+        }
+        Ok(Self { engine, references })
+    }
+
+    /// As [`lines`].
+    pub fn lines(&self) -> impl Iterator<Item = String> {
+        self.references
+            .iter()
+            .map(|name| format!("  built image {name}"))
+    }
+
+    /// Removes those that no container has.
+    pub async fn remove(&self) -> Result<()> {
+        let Some(engine) = &self.engine else {
+            return Ok(());
+        };
+        for name in &self.references {
+            match engine
+                .client
+                .delete(&format!("/images/{name}"))
+                .done()
+                .await
+            {
+                Ok(()) => output::line(&format!("Removing built image {name}"))?,
+                Err(error) if error.is_not_found() => {}
+                Err(error) if error.is_conflict() => {
+                    output::diagnostic(&format!("Keeping built image {name}: {error}"));
+                }
+                Err(error) => bail!("cannot remove image {name} from {engine}: {error}"),
+            }
+        }
+        Ok(())
+    }
+}
