@@ -36,8 +36,14 @@ fn restore_can_be_undone_and_a_copy_belongs_to_the_project_with_its_name() -> Re
              orchctl volume restore $anonymous --as br${anonymous#main}
              orchctl volume restore main_data --as br_data
              orchctl volume restore main_data --as main_before
+             orchctl volume restore main_data --as used_data
+             orchctl volume restore main_data --as unused_data
+             orchctl compose -p used up -d --backup off
+             (cd / && orchctl compose -p used down --all --yes)
+             orchctl compose -p unused down --all --yes
              orchctl stack sleep main
              orchctl compose down -v
+             orchctl compose down --all --yes
              orchctl compose -p br down -v",
         )?;
         operator.says(

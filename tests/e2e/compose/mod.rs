@@ -23,6 +23,7 @@ mod refusals;
 mod resuming;
 mod scripts;
 mod sidecars;
+pub mod teardown;
 
 use std::fs;
 use std::path::Path;

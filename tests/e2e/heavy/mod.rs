@@ -12,4 +12,5 @@ mod repository;
 mod restic;
 mod s3;
 mod sentinel;
+mod teardown;
 mod transfer;

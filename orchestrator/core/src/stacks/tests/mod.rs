@@ -7,6 +7,7 @@ mod migration;
 mod overlaps;
 mod sequences;
 mod stopped;
+mod teardown;
 mod world;
 
 use orch_stack::Names;
