@@ -34,6 +34,8 @@ pub enum Cause {
     WaitsForVolume,
     /// A move, backup or restore of its tracked volume is in progress.
     WaitsForOperation,
+    /// Its volume should have got the data of another one, and that has failed.
+    CloneFailed,
     /// It does not fit on the target of its volume's move.
     RefusedByTarget,
     /// Its image is being pulled from a registry.
@@ -83,7 +85,10 @@ impl Cause {
         let text = match self {
             Self::WaitsForRecovery => format!("{WAITS_FOR_RECOVERY} {detail}"),
             Self::WaitsForRoom => format!("{WAITS_FOR_ROOM} {detail}"),
-            Self::WaitsForVolume | Self::WaitsForOperation | Self::RefusedByTarget => {
+            Self::WaitsForVolume
+            | Self::WaitsForOperation
+            | Self::RefusedByTarget
+            | Self::CloneFailed => {
                 format!("{WAITS_FOR_VOLUME}{detail}")
             }
             Self::Pulling => format!("{PULLING}{detail}"),

@@ -94,11 +94,15 @@ pub enum Fault {
     RenewUnconfirmed,
     /// A task's new claim to be the primary does not outrank earlier ones.
     KeepEarlierPrimary,
+    /// The commit of a clone also replaces the copy of its source.
+    CommitCloneToSource,
+    /// A task gets a node although its volume has yet to be copied.
+    StartBeforeClone,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 46] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
         Self::ReadUnconfirmed,
@@ -143,6 +147,8 @@ impl Fault {
         Self::TrustCrashLoop,
         Self::RenewUnconfirmed,
         Self::KeepEarlierPrimary,
+        Self::CommitCloneToSource,
+        Self::StartBeforeClone,
     ];
 }
 

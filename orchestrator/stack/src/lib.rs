@@ -4,6 +4,7 @@
 //! pass in what they know of the cluster, and carry out the steps. Services have their names in the
 //! cluster, such as `shop_db`, unless a field says otherwise. See docs/design/stacks.md.
 
+pub mod branch;
 pub mod graph;
 pub mod history;
 mod interruption;

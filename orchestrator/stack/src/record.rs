@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::branch::Branch;
 use crate::graph::{Dependencies, Dependency, Graph};
 use crate::{Labels, Names};
 
@@ -27,6 +28,10 @@ pub struct Record {
     pub images: Names,
     /// The digests of the stored images and files of all its versions.
     pub artifacts: Names,
+    /// Set while it has services or volumes that `--data-from` has made.
+    pub branch: Option<Branch>,
+    /// The host names that each service routes, or did when it was removed. No branch gets them.
+    pub host_names: BTreeMap<String, Names>,
     /// The ID of the node for the services that depend on one host.
     pub home: Option<String>,
     /// What its services had when they were removed.
@@ -149,6 +154,17 @@ impl Record {
         self.services
             .values()
             .any(|member| member.volumes.contains(volume))
+    }
+
+    /// Forgets that the project is a branch once its services and its copied data are gone.
+    pub fn end_empty_branch(&mut self) {
+        self.branch.take_if(|branch| {
+            self.services.is_empty()
+                && !branch
+                    .copies
+                    .keys()
+                    .any(|name| self.volumes.contains_key(name))
+        });
     }
 
     /// The dependencies that Compose files have declared.

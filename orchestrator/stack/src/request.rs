@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Names;
+use crate::branch::BranchRequest;
 use crate::graph::{Dependencies, Graph};
 
 /// The input of the [planner](crate::planner).
@@ -76,6 +77,8 @@ pub struct Deployment {
     pub successors: BTreeMap<String, String>,
     /// For `run`: what its own task waits for.
     pub awaited: Dependencies,
+    /// `--data-from` and `--egress`; `None` copies nothing, and keeps the stored settings.
+    pub branch: Option<Box<BranchRequest>>,
     /// `--wait`: whether all services must become healthy or complete.
     pub waits_until_ready: bool,
     /// `--wait-timeout`: the least time that a starting replica gets.

@@ -51,6 +51,8 @@ pub struct ServiceFacts {
     pub is_scheduled: bool,
     /// The label [`SERVICE`] of its containers.
     pub container_key: Option<String>,
+    /// See [`Record::host_names`].
+    pub host_names: Names,
     /// See [`Member::slots`].
     pub slots: BTreeSet<u64>,
     /// Its mounts, each with the names that its volume has for the service's tasks.
@@ -120,6 +122,12 @@ impl Record {
                 self.images.insert(image.to_owned());
             }
             self.artifacts.extend(service.artifacts.iter().cloned());
+            if service.host_names.is_empty() || member.is_one_off() {
+                self.host_names.remove(&service.name);
+            } else {
+                self.host_names
+                    .insert(service.name.clone(), service.host_names.clone());
+            }
             self.services.insert(service.name.clone(), member);
         }
         self.networks.clone_from(&objects.networks);

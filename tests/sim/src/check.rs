@@ -130,6 +130,10 @@ listed! {
         LastWriteSurvives,
         /// A node never deletes the last copy of a write.
         DeletionKeepsLastCopy,
+        /// A clone's copy never enters the record of its source.
+        CloneSparesSource,
+        /// A task gets a node only when its clone is in place.
+        CloneIsComplete,
         /// The source of a move is kept.
         MoveSourceStays,
         /// No task is released while an operation needs its volume at rest.

@@ -21,6 +21,7 @@ enum Simulation {
     Pressure,
     Shop,
     Disaster,
+    Clones,
     Sleep,
     Lease,
     Rehearsal,
@@ -84,6 +85,8 @@ const CASES: &[Case] = cases! {
     DeleteWithoutSource: Disaster, DeletionKeepsLastCopy, 3;
     RestoreRecordedSnapshot: Disaster, RestoresNewestSnapshot, 14;
     StopDuringBackup: Disaster, BackupOutlastsDrain, 11;
+    CommitCloneToSource: Clones, CloneSparesSource, 1;
+    StartBeforeClone: Clones, CloneIsComplete, 1;
     SleepUnconfirmed: Sleep, SleepCutsNoClient, 2;
     IgnoreHeldPacket: Sleep, HeldPacketIsAnswered, 1;
     RenewRevokedLease: Lease, LossIsReported, 2;
@@ -110,6 +113,7 @@ impl Simulation {
             Self::Pressure => with_raft(Workload::Pressure),
             Self::Shop => with_raft(Workload::Shop),
             Self::Disaster => disaster::run(seed),
+            Self::Clones => disaster::clones::run(seed),
             Self::Sleep => disaster::sleep::run(seed),
             Self::Lease => disaster::lease::run(seed),
             Self::Rehearsal => disaster::rehearsal::run(seed),

@@ -26,8 +26,8 @@ const DEFAULT_SEEDS: u64 = if IS_FULL { SEEDS } else { 10 };
 /// The number of voters that the largest raft group must have if at least [`SEEDS`] seeds are run.
 /// With any other number the test fails, so that large groups are sure to be tested.
 const MOST_VOTERS: usize = 7;
-/// One in this many seeds also runs [`sim::disaster`] and a rehearsal, one runs it with sleep, and
-/// one with leases.
+/// One in this many seeds also runs [`sim::disaster`] and a rehearsal, one runs it with sleep and
+/// with clones, and one with leases.
 const DISASTER_EVERY: u64 = 3;
 /// Number of events to print for a seed that fails.
 const TRACE: usize = 60;
@@ -84,7 +84,9 @@ fn run_all(first: u64, count: u64, time: Option<Duration>) -> Tally {
                 // Without optimisation, each kind runs only once.
                 _ if !IS_FULL && seed >= first + DISASTER_EVERY => Ok(()),
                 0 => sim::disaster::run(seed).and_then(|()| sim::disaster::rehearsal::run(seed)),
-                1 => sim::disaster::sleep::run(seed),
+                1 => {
+                    sim::disaster::sleep::run(seed).and_then(|()| sim::disaster::clones::run(seed))
+                }
                 _ => sim::disaster::lease::run(seed),
             };
             let outcome = disaster.and_then(|()| sim::run(Options::of_seed(seed)));

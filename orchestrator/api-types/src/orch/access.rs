@@ -22,6 +22,9 @@ pub struct Rights {
     /// Host names that it may route. A wildcard stands for one or more labels.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
+    /// Stacks whose data it may copy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub data_from: Vec<String>,
     /// Whether it may set `traefik.*` labels while the HTTP proxy follows them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub traefik_labels: bool,

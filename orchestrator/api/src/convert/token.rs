@@ -76,6 +76,7 @@ fn decode_limits(wire: orch::Rights) -> Result<(BTreeSet<String>, Grants), Conve
         images: wire.images.into_iter().collect(),
         ports: ports.map_err(|reason| ConvertError::invalid("Ports", reason))?,
         hosts: hosts.map_err(|reason| ConvertError::invalid("Hosts", reason))?,
+        data_sources: wire.data_from.into_iter().collect(),
         traefik_labels: wire.traefik_labels,
         logs: wire.logs,
     };
@@ -97,6 +98,7 @@ pub fn render_rights(rights: &Rights) -> orch::Rights {
         images: grants.images.into_iter().collect(),
         ports: grants.ports.iter().map(PortRange::to_string).collect(),
         hosts: grants.hosts.iter().map(HostName::to_string).collect(),
+        data_from: grants.data_sources.into_iter().collect(),
         traefik_labels: grants.traefik_labels,
         logs: grants.logs,
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_api_types::orch;
 use orch_core::objects::disk::DiskCopy;
 use orch_core::objects::options::volumes::Policy;
-use orch_core::objects::volume::{CopyStatus, Fate, Outcome};
+use orch_core::objects::volume::{CopyStatus, Fate, OperationKind, Outcome};
 use orch_core::objects::{Node, Operation, Volume};
 use orch_core::store::State;
 use orch_core::volume_binding::{self, describe_operation};
@@ -108,6 +108,13 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
     let problem = volume_binding::unavailability(state, volume).filter(|_| !is_unbound);
     let failed_move = volume.retry.as_ref().filter(|_| operation.is_none());
     let backups = &volume.backups;
+    let requests = volume
+        .queue
+        .iter()
+        .map(|queued| (&queued.id, queued.request.kind()));
+    let clone = volume
+        .waiting_clone()
+        .map(|order| (&order.id, OperationKind::Clone));
     orch::Volume {
         name: volume.name.clone(),
         policy: volume.policy.as_str().to_owned(),
@@ -117,10 +124,11 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
             .or_else(|| Some(format!("its move has failed: {}", failed_move?.error)))
             .unwrap_or_default(),
         operation: operation.map(|operation| running(state, operation)),
-        queued_operations: (volume.queue.iter())
-            .map(|queued| orch::VolumeOperation {
-                id: queued.id.to_string(),
-                kind: queued.request.kind().as_str().to_owned(),
+        queued_operations: requests
+            .chain(clone)
+            .map(|(id, kind)| orch::VolumeOperation {
+                id: id.to_string(),
+                kind: kind.as_str().to_owned(),
                 volumes: vec![volume.name.clone()],
                 status: "queued".to_owned(),
                 ..orch::VolumeOperation::default()

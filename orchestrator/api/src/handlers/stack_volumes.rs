@@ -166,7 +166,12 @@ fn names(params: &Params) -> BTreeSet<&str> {
     params.text("names").split(',').collect()
 }
 
-async fn ask_all(manager: Control, method: Method, stack: &str, params: &Params) -> StackVolumes {
+pub(super) async fn ask_all(
+    manager: Control,
+    method: Method,
+    stack: &str,
+    params: &Params,
+) -> StackVolumes {
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let path = format!(
         "{}?names={}&report={}&copies={}",

@@ -124,6 +124,7 @@ const FEATURES: &[Feature] = &[
     sixth("a new context for a token", |_, command| {
         matches!(command, Command::Token(TokenCommand::SetCertificate { .. }))
     }),
+    sixth("copying data", |_, command| asks_for_clones(command)),
     sixth("verifying a backup", |_, command| {
         matches!(command, Command::Volume(VolumeCommand::Verify(_)))
             || has_label(command, volumes::VERIFY)
@@ -352,6 +353,15 @@ fn has_stack_pattern(command: &Command) -> bool {
 
 fn grants_logs(command: &Command) -> bool {
     matches!(command, Command::Token(TokenCommand::Create(token)) if token.rights.grants.logs)
+}
+
+fn asks_for_clones(command: &Command) -> bool {
+    if let Command::Token(TokenCommand::Create(token)) = command {
+        return !token.rights.grants.data_sources.is_empty();
+    } else if let Command::Token(TokenCommand::Update(update)) = command {
+        return !update.added.data_sources.is_empty();
+    }
+    matches!(command, Command::Volume(VolumeCommand::Clone { .. }))
 }
 
 fn asks_for_http(command: &Command) -> bool {

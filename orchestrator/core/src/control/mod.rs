@@ -15,6 +15,7 @@ mod ban;
 mod canary;
 mod cluster;
 mod command;
+mod confinement;
 mod container;
 mod encryption;
 mod features;

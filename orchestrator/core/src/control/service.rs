@@ -8,6 +8,7 @@ use super::ControlError;
 use super::add_on::schedule_warning;
 use super::artifact::check_artifacts;
 use super::balancing::check_local_ingress;
+use super::confinement::close_egress;
 use super::floating::check_floating_ports;
 use super::image::keep_digest;
 use super::sidecars::check_owners;
@@ -45,6 +46,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
         // The last characters of an id are random.
         spec.name = format!("service-{}", &id.as_str()[ID_LEN - 8..]);
     }
+    close_egress(tx, &mut spec)?;
     validate::service_spec(&spec)?;
     check_networks(tx, &spec)?;
     check_files(tx, &spec)?;
@@ -106,6 +108,7 @@ pub fn update_service(
     if !service.meta.is_current(version) {
         return Err(ControlError::OutOfSequence);
     }
+    close_egress(tx, &mut spec)?;
     validate::service_spec(&spec)?;
     validate::service_update(&service.spec, &spec)?;
     validate::schedule(&spec)?;
@@ -198,9 +201,10 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     if !service.meta.is_current(version) {
         return Err(ControlError::OutOfSequence);
     }
-    let previous = service.previous_spec.take().ok_or_else(|| {
+    let mut previous = service.previous_spec.take().ok_or_else(|| {
         ControlError::FailedPrecondition(format!("service {id} does not have a previous spec"))
     })?;
+    close_egress(tx, &mut previous)?;
     check_networks(tx, &previous)?;
     check_files(tx, &previous)?;
     allocate::check_ports(tx, Some(id), &previous)?;

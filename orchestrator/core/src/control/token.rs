@@ -214,6 +214,7 @@ fn check_rights(rights: &Rights) -> Result<(), ControlError> {
         ("network", &grants.networks),
         ("secret", &grants.secrets),
         ("config", &grants.configs),
+        ("source stack", &grants.data_sources),
     ];
     let lengths = named.iter().map(|(_, names)| names.len());
     if lengths

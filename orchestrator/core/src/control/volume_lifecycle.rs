@@ -15,7 +15,7 @@ use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
 use crate::orchestrate;
 use crate::store::{ObjectKey, State, Tx};
 use crate::volume_binding::{self, Group};
-use crate::volume_lifecycle::{self, RestoreRequest, recovery};
+use crate::volume_lifecycle::{self, RestoreRequest, clones, recovery};
 
 /// The longest name that a directory can have.
 const MAX_NAME_LEN: usize = 255;
@@ -54,6 +54,8 @@ pub enum VolumeCommand {
     Enqueue(Request),
     /// Reads its default snapshot back. Level 6.
     Verify(String),
+    /// Copies it to a volume with a `new_name`, when it is idle. Level 6.
+    Clone { name: String, new_name: String },
 }
 
 impl VolumeCommand {
@@ -72,6 +74,7 @@ impl VolumeCommand {
             | Self::RemoveOldCopies(_)
             | Self::Remove(_)
             | Self::Verify(_)
+            | Self::Clone { .. }
             | Self::Enqueue(_) => self,
         }
     }
@@ -97,12 +100,30 @@ pub(super) fn run(tx: &mut Tx<'_>, command: VolumeCommand) -> Result<Option<Copy
             volume_lifecycle::enqueue(tx, request).map(Some)
         }
         VolumeCommand::Verify(name) => volume_lifecycle::verify(tx, &name).map(Some),
+        VolumeCommand::Clone { name, new_name } => {
+            check_name(&new_name)?;
+            clones::clone_volume(tx, name, new_name)
+        }
         VolumeCommand::Cancel(name) => volume_lifecycle::cancel(tx, &name).map(|()| None),
         VolumeCommand::Adopt { name, node, copy } => adopt(tx, &name, &node, copy).map(|()| None),
         VolumeCommand::Forget(name) => forget(tx, &name).map(|()| None),
         VolumeCommand::RemoveOldCopies(name) => remove_old_copies(tx, &name).map(|()| None),
         VolumeCommand::Remove(name) => remove(tx, name).map(|()| None),
     }
+}
+
+fn check_name(name: &str) -> Result<(), ControlError> {
+    let is_valid = (2..=MAX_NAME_LEN).contains(&name.len())
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
+    if !is_valid {
+        return Err(ControlError::invalid(format!(
+            "invalid volume name {name:?}: only [a-zA-Z0-9][a-zA-Z0-9_.-]+ is allowed"
+        )));
+    }
+    Ok(())
 }
 
 /// Both become arguments of programs and parts of paths.
@@ -113,16 +134,7 @@ fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
     }
     let names = request.new_name.iter().chain([&request.name]);
     for name in names.chain(request.companions.keys()) {
-        let is_valid = (2..=MAX_NAME_LEN).contains(&name.len())
-            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
-        if !is_valid {
-            return Err(ControlError::invalid(format!(
-                "invalid volume name {name:?}: only [a-zA-Z0-9][a-zA-Z0-9_.-]+ is allowed"
-            )));
-        }
+        check_name(name)?;
     }
     let is_id =
         |id: &str| (8..=64).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_hexdigit());
@@ -244,6 +256,7 @@ fn forget(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
     volume.current.take_if(|copy| copy.fault.is_some());
     volume.replace_copy(None, tx.now());
     (volume.is_forgotten, volume.outcome) = (true, None);
+    volume.clone_order = None;
     volume_binding::drop_claims(tx, name);
     restart_tasks(tx, &volume, |_| true);
     recovery::start_failed_users(tx, name);

@@ -215,7 +215,9 @@ fn obstacle(state: &State, service: &Service) -> Option<String> {
     let of_task = |task: &Task| match task.status.cause {
         _ if is_on_lost_node(state, task) || is_stalled(state, task) => hindrance(state, task),
         Some(Cause::Unschedulable) => Some(with_unmet_constraints(state, task)),
-        Some(Cause::WaitsForVolume | Cause::WaitsForRecovery) => Some(task.status.error.clone()),
+        Some(Cause::WaitsForVolume | Cause::WaitsForRecovery | Cause::CloneFailed) => {
+            Some(task.status.error.clone())
+        }
         Some(_) | None => None,
     };
     of_volume.or_else(|| live_tasks(state, service).find_map(of_task))

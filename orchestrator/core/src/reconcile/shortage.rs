@@ -148,8 +148,11 @@ fn changed_needs(before: &State, state: &State) -> impl Iterator<Item = Need> {
     let has_other_repositories = operations().any(|change| change.new.is_none())
         || state.changed_files(before).next().is_some();
     let target = (has_other_moves || has_other_room).then_some(Need::Target);
+    let has_other_sources = state.changed_volumes(before).next().is_some()
+        || state.changed_services(before).next().is_some();
     target
         .into_iter()
+        .chain(has_other_sources.then_some(Need::CloneSource))
         .chain(has_other_repositories.then_some(Need::Repository))
 }
 

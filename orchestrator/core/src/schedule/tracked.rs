@@ -12,8 +12,8 @@ use super::volumes;
 use crate::alarm::Alarm;
 use crate::ids::NodeId;
 use crate::objects::node::{Availability, NodeState};
-use crate::objects::volume::OperationKind;
 use crate::objects::{Cause, Problem, Service, Task};
+use crate::planted::{self, Fault};
 use crate::store::Tx;
 use crate::store::usage::Demand;
 use crate::task_state::DesiredState;
@@ -61,13 +61,24 @@ pub(super) fn destination(
                 }
             };
         }
-        if operation.kind() != OperationKind::Backup || operation.excludes_tasks() {
+        if !operation.kind().is_capture() || operation.excludes_tasks() {
             let why = binding.describe(tx).unwrap_or_default();
             return Destination::Wait(Cause::WaitsForOperation.with(&why), None);
         }
     }
     if let Some(obstacle) = binding.obstacle(tx) {
+        if binding
+            .volumes()
+            .iter()
+            .any(|volume| volume.clone_error().is_some())
+        {
+            return Destination::Wait(Cause::CloneFailed.with(&obstacle), None);
+        }
         return wait(obstacle, None);
+    } else if let Some(why) = binding.awaited_clone(tx)
+        && !planted::is(Fault::StartBeforeClone)
+    {
+        return Destination::Wait(Cause::WaitsForOperation.with(&why), None);
     }
     let Some(index) = binding.owner().and_then(|id| index_of(nodes, id)) else {
         return Destination::Anywhere;

@@ -33,8 +33,11 @@ impl Binding {
         let service = task.service().and_then(|id| state.service(id));
         let members = service.into_iter().flat_map(|of| state.group_of(of));
         let shared = members.flat_map(|member| state.volumes_of(&member.id));
-        let binds =
-            |volume: &&Arc<Volume>| volume.candidates.is_empty() || volume.policy != Policy::Prefer;
+        let binds = |volume: &&Arc<Volume>| {
+            volume.candidates.is_empty()
+                || volume.policy != Policy::Prefer
+                || volume.clone_order.is_some()
+        };
         let volumes: Vec<Arc<Volume>> = own.chain(shared).filter(binds).cloned().collect();
         let operations = volumes.iter();
         let operations = operations.filter_map(|of| state.operation(of.operation.as_ref()?));
@@ -145,25 +148,44 @@ impl Binding {
     pub fn describe(&self, state: &State) -> Option<String> {
         let operation = self
             .operation()
-            .filter(|of| of.kind() != OperationKind::Backup);
+            .filter(|operation| !operation.kind().is_capture());
         if let Some(operation) = operation.or(self.operation().filter(|of| of.excludes_tasks())) {
             let name = operation.volumes.first()?;
             return Some(format!("{name}: {}", describe_operation(state, operation)));
         }
-        self.obstacle(state).or_else(|| {
-            if let Some(queued) = self.volumes.iter().find(|volume| volume.is_queued) {
-                return Some(format!("{}: its move waits for its turn", queued.name));
-            }
-            let mut failed = self.volumes.iter();
-            let (name, retry) = failed.find_map(|of| Some((&of.name, of.retry.as_ref()?)))?;
-            let next = match retry.at {
-                Some(_) => "It is tried again later, or by",
-                None => "To try again, run",
-            };
-            let error = &retry.error;
-            Some(format!(
-                "{name}: its move has failed: {error}. {next} \"orchctl volume move {name}\""
-            ))
+        self.obstacle(state)
+            .or_else(|| self.awaited_clone(state))
+            .or_else(|| {
+                if let Some(queued) = self.volumes.iter().find(|volume| volume.is_queued) {
+                    return Some(format!("{}: its move waits for its turn", queued.name));
+                }
+                let mut failed = self.volumes.iter();
+                let (name, retry) = failed.find_map(|of| Some((&of.name, of.retry.as_ref()?)))?;
+                let next = match retry.at {
+                    Some(_) => "It is tried again later, or by",
+                    None => "To try again, run",
+                };
+                let error = &retry.error;
+                Some(format!(
+                    "{name}: its move has failed: {error}. {next} \"orchctl volume move {name}\""
+                ))
+            })
+    }
+
+    /// Says which volume has yet to get the data of another one.
+    pub(crate) fn awaited_clone(&self, state: &State) -> Option<String> {
+        self.volumes.iter().find_map(|volume| {
+            let (name, source) = (&volume.name, &volume.clone_order.as_ref()?.source);
+            let before = volume
+                .waiting_clone()
+                .and_then(|_| state.operation(state.volume(source)?.operation.as_ref()?));
+            Some(match before {
+                Some(operation) => format!(
+                    "{name}: its copy waits for a {} of {source}",
+                    operation.kind().as_str()
+                ),
+                None => format!("{name}: copying {source}"),
+            })
         })
     }
 
@@ -237,6 +259,12 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
     let name = &volume.name;
     let adopt = || how_to_adopt(state, name);
     let forget = format!("start without the data with \"orchctl volume forget {name}\"");
+    if let Some(order) = volume.unfilled_clone() {
+        let (source, error) = (&order.source, order.error.as_ref()?);
+        return Some(format!(
+            "copying {source} has failed: {error}. To try again, repeat the command"
+        ));
+    }
     let Some(current) = &volume.current else {
         let mut failed = volume.outcome.iter().filter(|outcome| !outcome.is_success);
         let failed = failed.find(|outcome| outcome.kind == OperationKind::Restore);
@@ -313,6 +341,7 @@ pub fn describe_operation(state: &State, operation: &Operation) -> String {
         OperationKind::Move => format!("moving to {node}"),
         OperationKind::Backup => "backing up".to_owned(),
         OperationKind::Restore => format!("restoring on {node}"),
+        OperationKind::Clone => format!("cloning on {node}"),
         OperationKind::Check => format!("reading its repository on {node}"),
     };
     match operation.phase {

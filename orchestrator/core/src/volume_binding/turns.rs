@@ -29,7 +29,13 @@ pub(crate) fn may_stop(state: &State, operation: &Operation, tasks: &[Arc<Task>]
         (false, OperationKind::Move) => {
             task.node != operation.source || tasks.iter().any(|new| is_replacement(task, new))
         }
-        (false, OperationKind::Backup | OperationKind::Restore | OperationKind::Check) => true,
+        (
+            false,
+            OperationKind::Backup
+            | OperationKind::Restore
+            | OperationKind::Check
+            | OperationKind::Clone,
+        ) => true,
     })
 }
 

@@ -6,6 +6,7 @@
 //! | `rebuild` | corrects a record by the copies that nodes report |
 //! | `moves` | when a move begins, and where it goes |
 //! | `backups` | when a backup begins, and what a restore fetches |
+//! | `clones`, `clone_placement` | new volumes with the data of others, and their node |
 //! | `first_backup` | the check of a new repository, and the backup that follows it |
 //! | `verification`, `checks` | when a snapshot is read back; the operations of these two |
 //! | `history` | what the record keeps of backups, restores and removals |
@@ -28,6 +29,8 @@ mod adoption;
 mod automatic;
 mod backups;
 mod checks;
+mod clone_placement;
+pub(crate) mod clones;
 mod conditions;
 mod copies;
 pub mod defaults;
@@ -90,6 +93,8 @@ pub(crate) enum Need {
     Target,
     /// The end of the operation that creates its repository.
     Repository,
+    /// The end of the operations on the volume that it is copied from.
+    CloneSource,
 }
 
 /// When a volume must be looked at again even if its group does not change.
@@ -120,11 +125,12 @@ pub(crate) fn run(
     }
     operations::advance(tx, &names);
     for name in &names {
+        clones::place(tx, name);
         first_backup::plan(tx, name);
         let need = queue::advance(tx, name);
         needs.extend(need.map(|need| (Unit::Volume(name.clone()), need)));
     }
-    for name in names {
+    for name in names.iter().cloned() {
         let mut waits = Waits::default();
         automatic::consider(tx, &name, &mut waits.alarm);
         moves::consider(tx, &name, &mut waits);
@@ -146,6 +152,11 @@ pub(crate) fn run(
             alarms.add_to(&unit, at);
         }
         needs.extend(waits.needs.into_iter().map(|need| (unit.clone(), need)));
+    }
+    // Last, so that many branches do not keep their source from its backups and moves.
+    for name in names {
+        let need = clones::advance(tx, &name);
+        needs.extend(need.map(|need| (Unit::Volume(name), need)));
     }
     needs
 }

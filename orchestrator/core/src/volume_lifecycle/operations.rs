@@ -15,6 +15,7 @@ use crate::objects::volume::{
 };
 use crate::objects::{Meta, Operation, Task, Volume, VolumeCopy};
 use crate::orchestrate::drain_order;
+use crate::planted::{self, Fault};
 use crate::store::{ObjectKey, State, Tx};
 use crate::task_state::TaskState;
 use crate::volume_binding::{self, Group, may_stop};
@@ -125,7 +126,7 @@ pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
             enter(tx, &operation, Phase::Stopping);
         } else if operation.phase == Phase::Stopping && is_free && has_stopped(tx, &operation) {
             match operation.kind() {
-                OperationKind::Restore => commit(tx, &operation),
+                OperationKind::Restore | OperationKind::Clone => commit(tx, &operation),
                 OperationKind::Move | OperationKind::Backup | OperationKind::Check => {
                     enter(tx, &operation, Phase::Finishing);
                 }
@@ -175,6 +176,7 @@ pub(super) fn report(
         OperationEvent::Done(progress) => {
             operation.progress = Some(progress);
             match (phase, operation.kind()) {
+                (Phase::Preparing, OperationKind::Clone) => commit(tx, &operation),
                 (Phase::Preparing, _) => enter(tx, &operation, Phase::Prepared),
                 (Phase::Finishing, OperationKind::Move) => commit(tx, &operation),
                 (Phase::Finishing, _) => enter(tx, &operation, Phase::Uploading),
@@ -209,12 +211,14 @@ fn commit(tx: &mut Tx<'_>, operation: &Operation) {
     let (now, host) = (tx.now(), &place.hostname);
     let copy = CurrentCopy::new(operation.id.clone(), place.clone(), CopyStatus::Staged);
     let result = operation.progress.as_ref().map_or("", |of| &of.message);
-    let is_move = operation.kind() == OperationKind::Move;
-    let message = match is_move {
-        true => format!("moved to {host}: {result}"),
-        false => format!("restored on {host}: {result}"),
+    let message = match operation.kind() {
+        OperationKind::Move => format!("moved to {host}: {result}"),
+        OperationKind::Clone => format!("copied on {host}: {result}"),
+        OperationKind::Restore | OperationKind::Backup | OperationKind::Check => {
+            format!("restored on {host}: {result}")
+        }
     };
-    if !is_move && !operation.is_recovery() {
+    if operation.kind() == OperationKind::Restore && !operation.is_recovery() {
         for name in &operation.volumes {
             recovery::start_failed_users(tx, name);
         }
@@ -237,12 +241,20 @@ fn commit(tx: &mut Tx<'_>, operation: &Operation) {
                 history::restored(&state, volume, choice, fetched, now);
             }
         }
+        Work::Clone(_) => {
+            let copy = copy
+                .clone()
+                .beginning(operation.id.clone(), Origin::Existing, now);
+            volume.replace_copy(Some(copy), now);
+        }
         Work::Move { .. } | Work::Backup(_) | Work::Check(_) => {
             volume.retire_copy(Some(copy.clone()), now);
         }
     });
     for name in &operation.volumes {
-        if let Some(volume) = tx.volume(name).cloned() {
+        if let Some(volume) = tx.volume(name).cloned()
+            && !operation.is_clone_of(name)
+        {
             volume_binding::follow_owner(tx, &volume);
         }
     }
@@ -316,7 +328,7 @@ fn abort(tx: &mut Tx<'_>, operation: &Operation, why: Abort) {
                     false => first_backup::skip(volume),
                 }
             }
-            OperationKind::Restore | OperationKind::Check => {}
+            OperationKind::Restore | OperationKind::Check | OperationKind::Clone => {}
             OperationKind::Move => {
                 volume.aborts += 1;
                 let failures = volume.retry.as_ref().map_or(0, |retry| retry.failures) + 1;
@@ -349,9 +361,11 @@ fn end(
     };
     for name in &operation.volumes {
         change(tx, name, |_, volume| {
-            volume.record_outcome(outcome.clone());
             (volume.operation, volume.is_queued) = (None, false);
-            edit(volume);
+            if !operation.is_clone_of(name) || planted::is(Fault::CommitCloneToSource) {
+                volume.record_outcome(outcome.clone());
+                edit(volume);
+            }
         });
     }
     tx.remove(ObjectKey::Operation(operation.id.clone()));

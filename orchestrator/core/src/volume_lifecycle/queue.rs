@@ -1,7 +1,7 @@
 //! Lets a user's move, backup or restore wait for the operation before it. Level 5.
 
 use super::operations::{self, CANCELED};
-use super::{Need, backups, change, find, history, moves, repositories, verification};
+use super::{Need, backups, change, clones, find, history, moves, repositories, verification};
 use crate::ids::CopyId;
 use crate::objects::Level;
 use crate::objects::backups::Purpose;
@@ -125,9 +125,14 @@ fn next_request(state: &State, name: &String) -> Option<QueuedRequest> {
 pub(crate) fn cancel(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
     let (volume, now) = (find(tx, name)?, tx.now());
     let was_running = operations::cancel(tx, &volume);
+    clones::fail(tx, name, CANCELED);
     let was_verifying = verification::cancel(tx, name);
     change(tx, name, |_, volume| volume.fail_queue(CANCELED, now));
-    match was_running || was_verifying || !volume.queue.is_empty() {
+    match was_running
+        || was_verifying
+        || !volume.queue.is_empty()
+        || volume.waiting_clone().is_some()
+    {
         true => Ok(()),
         false => Err(ControlError::FailedPrecondition(format!(
             "no move, backup or restore of volume {name} is in progress"

@@ -4,8 +4,8 @@
 //! manager. It is then *unverified*: no task, move or backup starts until the nodes have reported
 //! and the lineages prove which copy is the newest, or until a user chooses the data.
 
-use super::change;
 use super::operations::{self, RESTORED};
+use super::{change, clones};
 use crate::objects::disk::{DiskCopy, DiskState};
 use crate::objects::lineage::{Lineage, Origin, Timeline};
 use crate::objects::volume::{CopyStatus, CurrentCopy, Fate, OldCopy};
@@ -23,6 +23,7 @@ pub(crate) fn distrust_records(tx: &mut Tx<'_>) {
     operations::abandon_all(tx);
     let now = tx.now();
     for name in Vec::from_iter(tx.volumes().map(|volume| volume.name.clone())) {
+        clones::fail(tx, &name, RESTORED);
         change(tx, &name, |_, volume| {
             (volume.is_unverified, volume.is_forgotten) = (true, false);
             volume.fail_queue(RESTORED, now);

@@ -50,6 +50,7 @@ pub fn lost_volumes(state: &State) -> Vec<&Arc<Volume>> {
 fn is_lost(state: &State, volume: &Volume) -> bool {
     let is_tracked = volume.policy != Policy::Prefer || volume.candidates.is_empty();
     is_tracked
+        && volume.unfilled_clone().is_none()
         && (volume_binding::unavailability(state, volume).is_some() || is_missing(state, volume))
         && possible_writer(state, volume).is_none()
 }

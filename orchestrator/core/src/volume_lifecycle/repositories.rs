@@ -40,7 +40,7 @@ pub(super) fn may_create(operation: &Operation) -> bool {
     match &operation.work {
         Work::Backup(backup) => !backup.must_exist,
         Work::Check(check) => check.goal == Goal::Survey(Expectation::Create),
-        Work::Move { .. } | Work::Restore(_) => false,
+        Work::Move { .. } | Work::Restore(_) | Work::Clone(_) => false,
     }
 }
 

@@ -256,7 +256,7 @@ enum Usage {
 }
 
 /// Whether a node's volume has no data that a task has written.
-fn is_vacant(node: &Node, name: &str) -> bool {
+pub(super) fn is_vacant(node: &Node, name: &str) -> bool {
     node.disk_volume(name).is_some_and(|volume| {
         !volume.has_unmarked_data && volume.copies.iter().all(|copy| copy.is_staged())
     })
@@ -354,7 +354,12 @@ fn adopt(tx: &mut Tx<'_>, name: &str, candidates: Candidates, seen: &[Sighting<'
     }
     let now = tx.now();
     let seen = Vec::from_iter(seen.iter().copied().filter(|own| !own.is_test_data(tx)));
+    let awaits_clone = tx
+        .volume_by_name(name)
+        .is_some_and(|volume| volume.clone_order.is_some());
     match choose(tx, name, &candidates, &seen) {
+        // An interrupted clone leaves an empty volume, and a committed one has a marker.
+        Some(Choice::Unmarked(_)) if awaits_clone => {}
         Some(Choice::Marked(newest)) => {
             change(tx, name, |_, volume| {
                 rebuild::make_current(volume, newest, now)
@@ -458,5 +463,7 @@ fn is_obsolete(state: &State, volume: &Volume) -> bool {
         && (volume.outcome.is_none() && !volume.is_forgotten);
     let owner = volume.owner().and_then(|id| state.node(id));
     let is_shared = owner.is_some_and(|node| node.shares_volume(&volume.name));
-    volume.operation.is_none() && (is_empty || is_shared || { is_unwanted }())
+    volume.operation.is_none()
+        && volume.clone_order.is_none()
+        && (is_empty || is_shared || { is_unwanted }())
 }

@@ -39,11 +39,11 @@ fn too_long(limit: Duration) -> anyhow::Error {
 
 /// The local copies of a backup. It has none if restic reads the live files.
 #[derive(Default)]
-struct Captured {
+pub(super) struct Captured {
     /// Also empty after a restart of orchd.
-    copiers: Vec<Copier>,
+    pub copiers: Vec<Copier>,
     /// How long the containers were frozen.
-    pause: Option<Duration>,
+    pub pause: Option<Duration>,
 }
 
 impl Worker {
@@ -212,9 +212,9 @@ impl Worker {
     }
 
     /// Completes a local copy while every container with one of the volumes is frozen.
-    async fn copy_paused(&self, limit: Duration) -> Result<Captured> {
+    pub(super) async fn copy_paused(&self, limit: Duration) -> Result<Captured> {
         let (mut copiers, ..) = self.pre_copy(true).await?;
-        let (names, mut permits) = (&self.operation.volumes, Vec::new());
+        let (names, mut permits) = (&self.operation.copied_volumes(), Vec::new());
         for name in names {
             permits.push(self.volumes.locks.acquire(name.clone()).await?);
         }
@@ -317,7 +317,7 @@ impl Worker {
     ) -> Result<()> {
         let description = restic.dump(&snapshot.id, &format!("/{MARKER}")).await?;
         let labels = serde_json::from_str::<Description>(&description)?.labels;
-        let labels = orch_core::objects::ownership::labels_of_copy(labels, &snapshot.volume, name);
+        let labels = self.labels_of_copy(labels, &snapshot.volume, name);
         let id = &self.operation.id;
         let source = StagingSource::Snapshot(snapshot.id.clone());
         let layout = self.volumes.make_room(name, &labels, id, source).await?;
@@ -326,6 +326,10 @@ impl Worker {
         self.volumes
             .ensure_space(&layout, snapshot.size.unwrap_or(0))
             .await?;
+        if self.clone_order(name).is_some() {
+            self.check_space_for_clone(&layout, snapshot.size.unwrap_or(0))
+                .await?;
+        }
         let downloading = async {
             match self.download(&restic, &snapshot.id, &layout).await {
                 Ok(()) => Ok(()),

@@ -27,6 +27,7 @@ mod admit;
 mod backup;
 mod captures;
 mod check;
+mod clone;
 mod copier;
 mod digest;
 mod disposal;

@@ -128,7 +128,7 @@ impl Volumes {
         let find = |assignment: &Assignment| {
             let operation = assignment.operations.get(id).cloned();
             operation.filter(|of| {
-                let is_due = of.phase == Phase::Finishing || of.kind() == OperationKind::Backup;
+                let is_due = of.phase == Phase::Finishing || of.kind().is_capture();
                 of.source.as_ref() == Some(&self.node) && (is_due || !is_final)
             })
         };

@@ -92,6 +92,12 @@ impl Worker {
                         .await
                 }
                 Work::Restore(restore) => self.restore(restore).await,
+                Work::Clone(cloning) => {
+                    let copying = Box::pin(self.clone_volumes(cloning));
+                    self.volumes
+                        .under_lease(Vec::from_iter(cloning.targets.keys()), copying)
+                        .await
+                }
                 Work::Check(check) => self.check(check).await,
             }
         };
@@ -150,7 +156,7 @@ impl Worker {
     /// the duration of the last.
     pub(super) async fn pre_copy(&self, is_local: bool) -> Result<(Vec<Copier>, usize, Duration)> {
         let mut copiers = Vec::new();
-        for name in &self.operation.volumes {
+        for name in &self.operation.copied_volumes() {
             let opened = Copier::open(
                 &self.volumes,
                 (&self.operation.id, name),
@@ -282,6 +288,9 @@ impl Worker {
     /// Whether an earlier run of orchd has completed all copies.
     pub(super) async fn is_sealed(&self) -> Result<bool> {
         for name in &self.operation.volumes {
+            if self.operation.is_clone_of(name) {
+                continue;
+            }
             let found = self.volumes.engine.volume(name).await?;
             let Some(layout) = found.as_ref().and_then(Layout::of) else {
                 return Ok(false);

@@ -68,6 +68,9 @@ pub struct TokenCreate {
     /// Let a deployer route this host name, or all names below a wildcard such as '*.example.com'
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub hostname: Vec<String>,
+    /// Let a deployer copy the data and the backups of this stack
+    #[arg(long, value_name = "STACK", value_delimiter = ',')]
+    pub data_from: Vec<String>,
     /// Let a deployer set traefik.* labels while the HTTP proxy follows them
     #[arg(long)]
     pub traefik_labels: bool,
@@ -164,6 +167,17 @@ pub struct TokenUpdate {
     /// Remove a host name to route
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub hostname_rm: Vec<String>,
+    /// Add a stack whose data it may copy
+    #[arg(
+        long,
+        visible_alias = "data-from",
+        value_name = "STACK",
+        value_delimiter = ','
+    )]
+    pub data_from_add: Vec<String>,
+    /// Remove a stack whose data it may copy
+    #[arg(long, value_name = "STACK", value_delimiter = ',')]
+    pub data_from_rm: Vec<String>,
     /// Let a deployer set traefik.* labels, or not
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         default_missing_value = "true")]

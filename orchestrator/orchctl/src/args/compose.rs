@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use orch_stack::branch::{DataSource, Egress};
 
 use super::compose_deployed::{DeployedCommand, Process, Scale, StopTimeout};
 use super::forward::ComposeForward;
@@ -181,6 +182,12 @@ pub struct ComposeUp {
     /// Publish on automatic ports, or not at all; stays until "file" is given
     #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "file"])]
     pub ports: Option<String>,
+    /// Fill new volumes with the data of a stack, or with its last backup; stays until "off" is given
+    #[arg(long, value_name = "STACK[@backup]", value_parser = data_from)]
+    pub data_from: Option<DataFrom>,
+    /// Whether a project with copied data may connect outside of itself; stays [default: closed]
+    #[arg(long, value_name = "open|closed", value_parser = egress)]
+    pub egress: Option<Egress>,
     /// Do not ask before taking a port from another program
     #[arg(short, long)]
     pub yes: bool,
@@ -259,6 +266,30 @@ fn container_name(text: &str) -> Result<String, &'static str> {
     is_valid
         .then(|| text.to_owned())
         .ok_or("expected 2 to 255 letters, digits and \"_.-\", beginning with a letter or a digit")
+}
+
+/// The value of `--data-from`.
+#[derive(Debug, Clone)]
+pub enum DataFrom {
+    /// The project keeps its data, and is no longer a branch.
+    Off,
+    /// The project is a branch of this stack.
+    Source(DataSource),
+}
+
+fn data_from(text: &str) -> Result<DataFrom, &'static str> {
+    if text == "off" {
+        return Ok(DataFrom::Off);
+    }
+    text.parse().map(DataFrom::Source)
+}
+
+fn egress(text: &str) -> Result<Egress, &'static str> {
+    match text {
+        "open" => Ok(Egress::Open),
+        "closed" => Ok(Egress::Closed),
+        _ => Err("expected \"open\" or \"closed\""),
+    }
 }
 
 /// The manager checks the range. Its label has no unit for days.

@@ -49,7 +49,7 @@ pub use access::{ApiCommand, Audit, TokenCommand, TokenCreate, TokenUpdate};
 pub use address::AddressCommand;
 pub use compose::{
     Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeCreate, ComposeDown, ComposePull,
-    ComposeRun, ComposeUp, ProjectFlags, ProtectionFlags, Pull, RemovedImages,
+    ComposeRun, ComposeUp, DataFrom, ProjectFlags, ProtectionFlags, Pull, RemovedImages,
 };
 pub use compose_deployed::{
     ComposeImages, ComposeLogs, ComposePort, ComposePs, ComposeRm, ComposeWait, DeployedCommand,

@@ -38,6 +38,18 @@ pub enum VolumeCommand {
         #[arg(value_name = "VOLUME")]
         name: String,
     },
+    /// Copy a volume to a new one on its node; its tasks pause briefly
+    Clone {
+        /// Waiting.
+        #[command(flatten)]
+        wait: WaitFlags,
+        /// The volume to copy
+        #[arg(value_name = "VOLUME")]
+        name: String,
+        /// The name of the copy, which no volume may have yet
+        #[arg(value_name = "NEW_NAME")]
+        new_name: String,
+    },
     /// Back up a volume now
     Backup {
         /// Waiting.

@@ -16,6 +16,7 @@ mod branch;
 mod bridge;
 mod configs;
 mod container;
+mod data_source;
 pub mod decision;
 pub mod declared;
 pub mod directory;

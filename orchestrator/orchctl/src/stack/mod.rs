@@ -78,7 +78,7 @@ impl Project<'_> {
 }
 
 /// Everything that a stack consists of.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Stack {
     /// Networks that its services are on.
     pub networks: Vec<Network>,

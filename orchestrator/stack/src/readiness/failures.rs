@@ -1,6 +1,6 @@
 //! Finds the reason why a service will not reach its goal.
 
-use orch_common::{Check, START_ATTEMPTS};
+use orch_common::{Cause, Check, START_ATTEMPTS};
 
 use super::verdict::{Failure, FailureKind, Goal};
 use super::view::{Baseline, Desired, ServiceView, State, TaskView, UpdateState};
@@ -71,6 +71,12 @@ impl Progress<'_> {
     }
 
     fn failed_replica(&self, tasks: &[&TaskView]) -> Option<Failure> {
+        if let Some(task) = tasks
+            .last()
+            .filter(|task| task.cause == Some(Cause::CloneFailed))
+        {
+            return Some(Failure::new(&task.error));
+        }
         let is_retried = self.goal == Goal::Completed && tasks.iter().any(|task| !task.has_ended());
         let has_failed = |task: &&&TaskView| {
             let may_start_again = !self.service.is_job() && was_kept_from_starting(task);

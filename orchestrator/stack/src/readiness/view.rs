@@ -276,11 +276,19 @@ impl TaskView {
 
     /// Whether it has ended, or waits for something that only a person can change.
     pub fn is_stalled(&self) -> bool {
-        use Cause::{RefusedByTarget, Unschedulable, WaitsForRecovery, WaitsForVolume};
+        use Cause::{
+            CloneFailed, RefusedByTarget, Unschedulable, WaitsForRecovery, WaitsForVolume,
+        };
         self.has_ended()
             || matches!(
                 self.cause,
-                Some(Unschedulable | WaitsForRecovery | WaitsForVolume | RefusedByTarget)
+                Some(
+                    Unschedulable
+                        | WaitsForRecovery
+                        | WaitsForVolume
+                        | RefusedByTarget
+                        | CloneFailed
+                )
             )
     }
 

@@ -9,6 +9,7 @@
 //! - A restore takes the newest snapshot, and a drain stops no task during its backup.
 //! - In the end, `volume recover --all` brings every service back, and no operation is left.
 
+pub mod clones;
 mod drain;
 pub mod lease;
 mod recover;
@@ -168,6 +169,7 @@ impl Cluster {
         let applied = self.state.apply(before.version() + 1, changes);
         applied.map_err(|error| Violation::error(error.to_string()))?;
         super::data::final_pass_releases_no_task(&before, &self.state)?;
+        clones::check(&before, &self.state)?;
         let is_asleep = self
             .state
             .sleep_groups()

@@ -47,6 +47,7 @@ impl Cluster {
 
     /// Also makes the choices that are left to the user, and gives up what has no source.
     pub(super) fn recover_all(&mut self) -> Result<(), Violation> {
+        self.repeat_failed_clones()?;
         let (state, repositories) = (self.state.clone(), self.read_repository()?);
         let catalog = &repositories[0].catalog;
         if awaited_nodes(&state).next().is_some() || catalog.gap().is_some() {

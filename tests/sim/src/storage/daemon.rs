@@ -7,6 +7,7 @@ use orch_core::agent::deletion::{Case, Evidence, Verdict, decide};
 use orch_core::agent::volume::{Marker, differences};
 use orch_core::dispatch::Assignment;
 use orch_core::ids::CopyId;
+use orch_core::objects::cloning::Cloning;
 use orch_core::objects::disk::{DiskCopy, StagingSource};
 use orch_core::objects::operation::{
     Backup, Check, CopyEvent, OperationEvent, Phase, Progress, Restore, VolumeReport, Work,
@@ -157,6 +158,7 @@ impl Daemon<'_> {
             _ if self.dice.percent(60) => Some(OperationEvent::Progress(Progress::default())),
             (Work::Restore(restore), _) => Some(self.fetch(operation, restore)?),
             (Work::Check(check), _) => Some(self.survey(check)),
+            (Work::Clone(cloning), _) => self.clone_volumes(operation, cloning),
             (Work::Move { .. }, _) => self.copy(operation),
             (Work::Backup(backup), Phase::Uploading) => self.save(operation, backup, assignment),
             (Work::Backup(backup), _) => match self.copy(operation) {
@@ -188,7 +190,7 @@ impl Daemon<'_> {
             return None;
         }
         let is_final = operation.phase == Phase::Finishing;
-        for name in &operation.volumes {
+        for name in &operation.copied_volumes() {
             let record = assignment.volumes.get(name)?;
             let id = record.current.as_ref()?.id.clone();
             let directory = self.hosts[source].disk.0.get_mut(name).filter(|found| {
@@ -211,6 +213,37 @@ impl Daemon<'_> {
             self.stage(name, &operation.id, copy);
         }
         Some(done())
+    }
+
+    /// The source's data counts as the first write to each new volume.
+    fn clone_volumes(
+        &mut self,
+        operation: &Operation,
+        cloning: &Cloning,
+    ) -> Option<OperationEvent> {
+        let event = self.copy(operation)?;
+        if event != done() {
+            return Some(event);
+        }
+        for (source, name) in &cloning.targets {
+            let directory = self.hosts[self.index].disk.0.get_mut(source)?;
+            let capture = directory.remove(&operation.id)?;
+            let staging = capture.staging.map(|(origin, _)| (origin, true));
+            self.stage(
+                name,
+                &operation.id,
+                Copy {
+                    head: 1,
+                    staging,
+                    ..Copy::default()
+                },
+            );
+            let writes = self.history.of(name);
+            if writes.latest() == 0 {
+                writes.parents.push(0);
+            }
+        }
+        Some(event)
     }
 
     fn save(

@@ -34,8 +34,13 @@ pub(super) async fn submit(
 /// One change for each step that is going to have an effect.
 fn parts(before: &State, tried: &DryRun) -> Vec<Change> {
     let steps = tried.plan.steps.iter().filter(|step| step.is_required);
-    steps
-        .filter_map(|step| part(before, &tried.after, step))
+    let clones = tried.branching.copies.iter().map(|(name, source)| Change {
+        action: Some("volume.clone"),
+        objects: vec![source.clone(), name.clone()],
+        ..Change::default()
+    });
+    clones
+        .chain(steps.filter_map(|step| part(before, &tried.after, step)))
         .collect()
 }
 

@@ -1,6 +1,7 @@
 //! `/orch/stacks/{name}`: the record of a Compose project, and its plans.
 
 mod audit;
+mod data_source;
 pub mod deletions;
 pub mod history;
 mod preview;
@@ -49,6 +50,10 @@ pub fn routes() -> Router<Api> {
         .route("/orch/stacks/{name}/shared", get(shared))
         .route("/orch/stacks/{name}/history", get(history::list))
         .route("/orch/stacks/{name}/rollback", post(history::rollback))
+        .route(
+            "/orch/stacks/{name}/data-source",
+            get(data_source::directories),
+        )
         .route("/orch/stacks/{name}/preview", post(preview::preview))
         .route("/orch/stacks/{name}/plans", post(submit))
         .route("/orch/stacks/{name}/plans/{id}", get(progress))
@@ -127,6 +132,7 @@ async fn submit(
             rollback_to: None,
         },
     };
+    warnings.extend(data_source::notices(&manager.state(), &submission));
     let id = audit::submit(&manager, &caller, submission).await?;
     Ok(Json(PlanAccepted { id, warnings }))
 }

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::{Preview, PreviewRequest, ServicePreview};
+use orch_core::control::stack::adapt_to_branch;
 use orch_core::control::{Command, drop_short_aliases, is_unchanged};
 use orch_core::ids::FileId;
 use orch_core::objects::{FileKind, Service};
@@ -102,6 +103,7 @@ fn compare(
     let has_new_network = networks.len() < count;
     let (mut spec, _) = services::decode(state, ClientVersion(None), json!(spec))?;
     drop_short_aliases((state, &caller.actor().rights), Some(known), &mut spec);
+    adapt_to_branch(state, &mut spec)?;
     let mut fields = changed_fields(&known.spec, &spec);
     if has_new_network && !fields.iter().any(|field| field == NETWORKS) {
         fields.push(NETWORKS.to_owned());

@@ -73,7 +73,7 @@ struct Arguments {
     companions: BTreeMap<String, String>,
 }
 
-const ACTIONS: [Action; 7] = [
+const ACTIONS: [Action; 8] = [
     Action("move", |name, given| {
         Some(VolumeCommand::Move {
             name,
@@ -92,6 +92,12 @@ const ACTIONS: [Action; 7] = [
             node: given.node,
             companions: given.companions,
         }))
+    }),
+    Action("clone", |name, given| {
+        Some(VolumeCommand::Clone {
+            name,
+            new_name: given.new_name.unwrap_or_default(),
+        })
     }),
     Action("verify", |name, _| Some(VolumeCommand::Verify(name))),
     Action("cancel", |name, _| Some(VolumeCommand::Cancel(name))),

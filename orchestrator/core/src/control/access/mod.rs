@@ -4,6 +4,7 @@
 //! object can change in between. A deployer may touch an object only if it could have created it
 //! both as it is and as it will be.
 
+mod clones;
 mod container;
 mod pattern;
 mod service;
@@ -192,6 +193,16 @@ impl Actor {
         })
     }
 
+    /// Fails unless the caller may make a branch of a stack.
+    pub fn authorize_data_source(&self, state: &State, stack: &str) -> Verdict {
+        self.as_deployer(state, |deployer| deployer.check_data_source(stack))
+    }
+
+    /// Fails unless the caller may fill the volume `name` with the data of `source`.
+    pub fn authorize_clone(&self, state: &State, source: &String, name: &str) -> Verdict {
+        self.as_deployer(state, |deployer| deployer.check_clone(source, name))
+    }
+
     /// Whether an image or an archive is among those that the caller may list.
     pub fn owns_artifact(&self, state: &State, artifact: &Artifact) -> bool {
         let owned = self.as_deployer(state, |deployer| {
@@ -248,6 +259,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::RemoveImage(_)
         | Command::Volume(
             VolumeCommand::Remove(_)
+            | VolumeCommand::Clone { .. }
             | VolumeCommand::Backup { .. }
             | VolumeCommand::Enqueue(Request::Backup { .. }),
         ) => Role::Deployer,
@@ -323,6 +335,9 @@ impl Deployer<'_> {
             }
             Command::RemoveImage(name) => self.check_push(name),
             Command::Volume(VolumeCommand::Remove(name)) => self.check_any_volume(name),
+            Command::Volume(VolumeCommand::Clone { name, new_name }) => {
+                self.check_clone(name, new_name)
+            }
             Command::Volume(
                 VolumeCommand::Backup { name, repository }
                 | VolumeCommand::Enqueue(Request::Backup { name, repository }),

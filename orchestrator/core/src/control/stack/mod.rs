@@ -1,5 +1,6 @@
 //! Accepts and cancels the plans of Compose projects. See docs/design/stacks.md.
 
+mod branch;
 mod changes;
 mod failed_job;
 pub(crate) mod history;
@@ -11,6 +12,7 @@ mod teardown;
 
 use std::collections::BTreeMap;
 
+pub use branch::{Branching, adapt_to_branch, check_data_source};
 use orch_stack::history::Origin;
 use orch_stack::labels::{is_of_replica, is_stopped};
 use orch_stack::plan::{Action, Deleted, Effect, Plan};
@@ -88,6 +90,8 @@ pub struct DryRun {
     pub plan: Plan,
     /// The state after those steps. It must not be stored.
     pub after: State,
+    /// The copies of data that it orders.
+    pub branching: Branching,
 }
 
 impl StackCommand {
@@ -108,11 +112,12 @@ impl Submission {
             .current(state, now)?
             .authorize_part(state, &self.stack, StackPart::Name)?;
         let mut stored = self.plan(state, PlanId::LOWEST)?;
-        let (input, mut entropy) = (
+        let (mut input, mut entropy) = (
             self.input(state, &stored),
             Entropy::from_seed(now.as_nanos()),
         );
         let mut tx = Tx::new(state, now, &mut entropy);
+        let branching = branch::apply(&mut tx, &self.stack, &self.request.operation, &mut input)?;
         for index in 0..stored.plan.steps.len() {
             let step = &stored.plan.steps[index];
             let is_checked =
@@ -127,6 +132,7 @@ impl Submission {
         Ok(DryRun {
             plan: stored.plan,
             after: State::clone(&tx),
+            branching,
         })
     }
 
@@ -234,6 +240,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
                             drop_claims(tx, name);
                         }
                     }
+                    stack.record.end_empty_branch();
                 }
                 tx.put(stack);
                 stored.plan.end(index, Ok(Some(Effect::Deleted(deleted))));
@@ -285,7 +292,14 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     if tried.is_deployment() {
         history::begin(tx, &stored, submission, &dry_run);
     }
-    tx.put(submission.input(tx, &stored));
+    let mut input = submission.input(tx, &stored);
+    branch::apply(
+        tx,
+        &submission.stack,
+        &submission.request.operation,
+        &mut input,
+    )?;
+    tx.put(input);
     advance(tx, stored);
     Ok(id)
 }

@@ -8,6 +8,7 @@ use orch_stack::record::{self, Record, VolumeOptions};
 use orch_stack::translate::{Objects, ServiceFacts};
 
 use super::history;
+use crate::control::confinement::host_names;
 use crate::ids::FileId;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::token::{owner_of_file, stack_of};
@@ -18,12 +19,13 @@ use crate::orchestrate::replica_slots;
 use crate::store::{State, Tx};
 
 /// The volumes of further slots are recorded only once their tasks have a node.
-const PREDICTED_SLOTS: usize = 256;
+pub(super) const PREDICTED_SLOTS: usize = 256;
 
 /// A stack as its objects are now. Without a stored record, it has the version 0.
 pub fn current_stack(state: &State, name: &str) -> Stack {
     let mut stack = stored_stack(state, name);
     stack.record.take_up(&objects(state, name, &stack.record));
+    stack.record.end_empty_branch();
     stack
 }
 
@@ -213,6 +215,7 @@ fn facts(state: &State, service: &Service, record: &Record) -> ServiceFacts {
         created_at: service.meta.created_at.as_nanos(),
         is_stopped,
         is_scheduled: service.runs.is_some(),
+        host_names: host_names(spec),
         container_key: container.labels.get(SERVICE).cloned(),
         mounts: container.mounts.iter().map(with_names).collect(),
         slots,

@@ -7,6 +7,7 @@ use orch_common::labels::files::{FILES_MODE, FILES_SYNC};
 use orch_common::labels::http::PREFIX;
 use orch_stack::labels::{OF_IMAGE, is_stopped};
 
+use crate::control::confinement::is_for_proxy;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::files::FilesMode;
 use crate::objects::{FileKind, FileMount, Labels, Service, ServiceSpec, TaskSpec};
@@ -49,12 +50,6 @@ pub(super) fn spec(
     restore_routes(today, old, &mut spec)?;
     restore_ports(today, old, &mut spec)?;
     Ok(spec)
-}
-
-/// Whether a label configures a proxy. Its routers and their logins only work as a whole.
-fn is_for_proxy(key: &str) -> bool {
-    let key = key.to_lowercase();
-    key.starts_with("traefik.") || key.starts_with("caddy")
 }
 
 /// Leads such a proxy to the port and scheme of the earlier container.

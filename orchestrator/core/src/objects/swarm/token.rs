@@ -177,6 +177,9 @@ pub struct Grants {
     /// Host names to route. A wildcard stands for one or more labels. Level 5.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hosts: BTreeSet<HostName>,
+    /// Stacks whose data it may copy. Level 6.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub data_sources: BTreeSet<String>,
     /// Whether it may set `traefik.*` labels while the HTTP proxy follows them. Level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub traefik_labels: bool,
@@ -195,6 +198,7 @@ impl Grants {
             images,
             ports,
             hosts,
+            data_sources,
             traefik_labels,
             logs,
         } = self;
@@ -204,6 +208,7 @@ impl Grants {
             ("secret", secrets),
             ("config", configs),
             ("image", images),
+            ("data-from", data_sources),
         ] {
             flags.extend(names.iter().map(|name| format!("--{kind} {name}")));
         }
@@ -225,6 +230,7 @@ impl Grants {
             images: &(&self.images - &removed.images) | &added.images,
             ports: Vec::from_iter(&(&ports(self) - &ports(removed)) | &ports(added)),
             hosts: &(&self.hosts - &removed.hosts) | &added.hosts,
+            data_sources: &(&self.data_sources - &removed.data_sources) | &added.data_sources,
             traefik_labels: (self.traefik_labels && !removed.traefik_labels)
                 || added.traefik_labels,
             logs: (self.logs && !removed.logs) || added.logs,

@@ -10,7 +10,7 @@ use crate::objects::node::NodeDescription;
 use crate::objects::options::files::FilesMode;
 use crate::objects::task::{SlotId, Task, TaskOwner, TaskSpec};
 use crate::objects::template_values::template_values;
-use crate::objects::{Labels, Node, Service};
+use crate::objects::{Labels, Node, Service, ServiceSpec};
 
 /// Whether the option `device` of a volume names a file server, such as `server:/path` or
 /// `//server/share`, and not a device or a directory of the host.
@@ -142,6 +142,20 @@ impl Service {
             service: (self.id.as_str(), &self.spec.name, &self.spec.labels),
             slot,
         }
+    }
+}
+
+impl ServiceSpec {
+    /// [`Service::volume_name`] before the service exists. `None` if that depends on its ID.
+    pub fn volume_name(&self, mount: &Mount, slot: u64) -> Option<String> {
+        let [one, other] = ["a", "b"].map(|id| {
+            let replica = Replica {
+                service: (id, &self.name, &self.labels),
+                slot: SlotId::Number(slot),
+            };
+            replica.stable_name(mount.local_volume()?)
+        });
+        if one == other { one } else { None }
     }
 }
 

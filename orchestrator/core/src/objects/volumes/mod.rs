@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub(super) mod claim;
+pub mod cloning;
 pub mod lease;
 pub mod operation;
 pub mod ownership;

@@ -5,6 +5,7 @@
 //! restore         Preparing ─> Prepared ─> Stopping ─────────────> commit
 //! backup (stop)   Preparing ─> Prepared ─> Stopping ─> Finishing ─> Uploading
 //! other backups   Preparing
+//! clone           Preparing ─────────────────────────────────────> commit
 //! check           Preparing
 //! ```
 //!
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, TaskId};
 use crate::objects::Meta;
 use crate::objects::backups::{Anchor, FoundSnapshot, Purpose};
+use crate::objects::cloning::Cloning;
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
 use crate::objects::writer::Writer;
@@ -55,6 +57,8 @@ pub enum OperationKind {
     Restore,
     /// Of a repository. Level 6.
     Check,
+    /// To a new volume on the same node. Level 6.
+    Clone,
 }
 
 impl OperationKind {
@@ -65,7 +69,13 @@ impl OperationKind {
             Self::Backup => "backup",
             Self::Restore => "restore",
             Self::Check => "check",
+            Self::Clone => "clone",
         }
+    }
+
+    /// Whether it only reads the volumes that tasks use, which stay where they are.
+    pub const fn is_capture(self) -> bool {
+        matches!(self, Self::Backup | Self::Clone)
     }
 }
 
@@ -150,6 +160,8 @@ pub enum Work {
     Restore(Restore),
     /// Reads a volume's repository. Level 6.
     Check(Box<Check>),
+    /// Copies volumes to new ones. It occupies both. Level 6.
+    Clone(Cloning),
 }
 
 /// The parameters of a check.
@@ -374,6 +386,7 @@ impl Operation {
             Work::Backup(_) => OperationKind::Backup,
             Work::Restore(_) => OperationKind::Restore,
             Work::Check(_) => OperationKind::Check,
+            Work::Clone(_) => OperationKind::Clone,
         }
     }
 
@@ -381,7 +394,7 @@ impl Operation {
     pub fn purpose(&self) -> Option<Purpose> {
         match &self.work {
             Work::Backup(backup) => Some(backup.stamp.as_ref()?.purpose),
-            Work::Move { .. } | Work::Restore(_) | Work::Check(_) => None,
+            Work::Move { .. } | Work::Restore(_) | Work::Check(_) | Work::Clone(_) => None,
         }
     }
 
@@ -389,14 +402,14 @@ impl Operation {
     pub fn goal(&self) -> Option<Goal> {
         match &self.work {
             Work::Check(check) => Some(check.goal),
-            Work::Move { .. } | Work::Backup(_) | Work::Restore(_) => None,
+            Work::Move { .. } | Work::Backup(_) | Work::Restore(_) | Work::Clone(_) => None,
         }
     }
 
     /// What it reads from repositories.
     pub fn choices(&self) -> Vec<&SnapshotChoice> {
         match &self.work {
-            Work::Move { .. } | Work::Backup(_) => Vec::new(),
+            Work::Move { .. } | Work::Backup(_) | Work::Clone(_) => Vec::new(),
             Work::Restore(restore) => restore.snapshots.values().collect(),
             Work::Check(check) => vec![&check.subject],
         }
@@ -406,6 +419,19 @@ impl Operation {
     pub fn subjects(&self) -> BTreeSet<&String> {
         let read = self.choices().into_iter().map(|choice| &choice.volume);
         self.volumes.iter().chain(read).collect()
+    }
+
+    /// The volumes whose files its passes read.
+    pub fn copied_volumes(&self) -> BTreeSet<String> {
+        if let Work::Clone(cloning) = &self.work {
+            return cloning.targets.keys().cloned().collect();
+        }
+        self.volumes.clone()
+    }
+
+    /// Whether it is a clone that reads this volume.
+    pub fn is_clone_of(&self, name: &str) -> bool {
+        matches!(&self.work, Work::Clone(cloning) if cloning.targets.contains_key(name))
     }
 
     /// Whether it is an automatic recovery.
@@ -427,7 +453,7 @@ impl Operation {
     /// The secrets that its worker needs.
     pub fn secrets(&self) -> Vec<&FileId> {
         match &self.work {
-            Work::Move { .. } => Vec::new(),
+            Work::Move { .. } | Work::Clone(_) => Vec::new(),
             Work::Backup(backup) => vec![&backup.secret],
             Work::Restore(restore) => restore.snapshots.values().map(|of| &of.secret).collect(),
             Work::Check(check) => vec![&check.subject.secret],

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{CopyId, NodeId};
 pub use crate::objects::backups::{BackupPlan, Backups, Snapshot};
+use crate::objects::cloning::CloneOrder;
 use crate::objects::disk::{DiskCopy, StagingSource};
 pub use crate::objects::lease::VolumeUser;
 use crate::objects::lease::{Lease, Loss, Revocation};
@@ -64,6 +65,9 @@ pub struct Volume {
     /// How the operations before the last one have ended, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_outcomes: Vec<Outcome>,
+    /// Set from the request to fill it with another volume's data until its first task. Level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clone_order: Option<Box<CloneOrder>>,
     /// Set while a service of its group asks for automatic recovery. Level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
@@ -193,6 +197,7 @@ impl Volume {
             required_by: BTreeSet::new(),
             queue: Vec::new(),
             earlier_outcomes: Vec::new(),
+            clone_order: None,
             lease: None,
             loss: None,
             has_stopped_user: false,
@@ -248,8 +253,32 @@ impl Volume {
         source.unwrap_or_default()
     }
 
+    /// The order to fill it, while it has no data.
+    pub fn unfilled_clone(&self) -> Option<&CloneOrder> {
+        if self.current.is_some() {
+            return None;
+        }
+        self.clone_order.as_deref()
+    }
+
+    /// That order, if its operation has yet to begin.
+    pub fn waiting_clone(&self) -> Option<&CloneOrder> {
+        self.unfilled_clone()
+            .filter(|order| order.error.is_none() && self.operation.is_none())
+    }
+
+    /// Why that order has failed.
+    pub fn clone_error(&self) -> Option<&str> {
+        self.unfilled_clone()?.error.as_deref()
+    }
+
     /// Stores how an operation has ended.
     pub fn record_outcome(&mut self, outcome: Outcome) {
+        if let Some(order) = &mut self.clone_order
+            && !outcome.is_success
+        {
+            order.error = Some(outcome.message.clone());
+        }
         self.earlier_outcomes.extend(self.outcome.replace(outcome));
         let surplus = self.earlier_outcomes.len().saturating_sub(EARLIER_OUTCOMES);
         self.earlier_outcomes.drain(..surplus);

@@ -171,7 +171,7 @@ impl Site {
     fn carry_out(&mut self, operation: &Operation) -> Result<OperationEvent, snapshots::NoChoice> {
         let catalog = self.catalog();
         Ok(match &operation.work {
-            Work::Move { .. } => OperationEvent::Done(Progress::default()),
+            Work::Move { .. } | Work::Clone(_) => OperationEvent::Done(Progress::default()),
             Work::Check(check) if check.goal == Goal::Verify => OperationEvent::Verified {
                 snapshot: Viewpoint::from(&check.subject)
                     .choose_for_verification(&catalog)?

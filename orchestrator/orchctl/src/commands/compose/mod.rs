@@ -1,6 +1,7 @@
 //! `compose ...`: a Docker Compose project as a stack. [`crate::project`] translates it.
 
 mod attached;
+mod branch;
 mod build;
 mod check;
 mod copy_back;

@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use anyhow::Result;
 use jiff::Timestamp;
 use orch_content::Digest;
+use orch_stack::branch::BranchRequest;
 
 use super::check::Problems;
 use super::ending::Ending;
@@ -22,7 +23,9 @@ use super::orphans::{Handling, Orphans};
 use super::outline::{changed_outline, empty_volumes};
 use super::stored::StoredProject;
 use super::tool::Tool;
-use super::{Cluster, check, deployed, import, read_stack, read_valid_part, volume_drivers};
+use super::{
+    Cluster, branch, check, deployed, import, read_stack, read_valid_part, volume_drivers,
+};
 use crate::args::{ComposeUp, ProjectFlags};
 use crate::commands::stack::resources::FileIds;
 use crate::commands::{fail_with, image, warn};
@@ -55,6 +58,8 @@ pub struct Prepared {
     pub stored: StoredProject,
     /// The services to remove because its files do not define them, by their names in the cluster.
     pub orphans: Vec<String>,
+    /// Set if it is a branch, or becomes one.
+    pub branch: Option<BranchRequest>,
     /// The node's paths that `run --volume` mounts.
     pub given_paths: Option<GivenPaths>,
     networks: Networks,
@@ -72,6 +77,7 @@ pub struct Prepared {
 /// What the checks have found out about a project, before anything is built.
 struct Survey<'a> {
     stored: StoredProject,
+    branch: Option<BranchRequest>,
     deployed: Deployed,
     files: Files,
     plan: Plan,
@@ -93,7 +99,10 @@ impl<'a> Survey<'a> {
     ) -> Result<Self> {
         problems.note(project.check(selected));
         problems.note(Ending::of(project, args));
-        let (stored, deployed) = read_between_imports(cluster, project, problems).await?;
+        let (stored, mut deployed) = read_between_imports(cluster, project, problems).await?;
+        let existing_volumes = deployed.volumes.len();
+        let branch =
+            branch::prepare(&cluster.client, args, &stored, project, &mut deployed).await?;
         project.set_protection_flags(&args.protection, &deployed.services, &deployed.flags);
         problems.extend(deployed.missing_volumes(project));
         adapt_to_cluster(cluster, project, args, &stored, &deployed).await?;
@@ -111,6 +120,7 @@ impl<'a> Survey<'a> {
         let directories = project.directories_of(selected);
         let is_exact = args.force_recreate || purpose == Purpose::Restart;
         let mut files = Files::read(project, &directories, &deployed, (&args.sync, is_exact))?;
+        deployed.volumes.truncate(existing_volumes);
         files.imports.retain(|_| purpose != Purpose::Restart);
         problems.extend(&files.problems);
         // Dependencies keep their anonymous volumes.
@@ -128,6 +138,7 @@ impl<'a> Survey<'a> {
         let images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
         let mut survey = Self {
             stored,
+            branch,
             deployed,
             files,
             plan,
@@ -160,6 +171,7 @@ impl<'a> Survey<'a> {
         mut stack: Stack,
         problems: &mut Problems,
     ) -> Result<()> {
+        stack = branch::for_checks(stack, self.branch.as_ref());
         self.networks = Networks::plan(&cluster.client, project, &stack, purpose).await?;
         self.networks.mark_shared(&mut stack);
         warn(&self.networks.warnings);
@@ -208,6 +220,7 @@ impl Prepared {
         let survey = Box::pin(survey).await;
         let Survey {
             stored,
+            branch,
             deployed,
             files,
             mut plan,
@@ -224,6 +237,7 @@ impl Prepared {
         let stack = read_stack(&project, &project.stack(&selected, &plan)?)?;
         if purpose != Purpose::Restart {
             let frees_ports = !orphans.is_empty();
+            let stack = branch::for_checks(stack.clone(), branch.as_ref());
             if plan.images == checked_images {
                 fail_with(check::refused_specs(cluster, &project, &stack, frees_ports).await?)?;
             } else {
@@ -239,6 +253,7 @@ impl Prepared {
             project,
             stack,
             stored,
+            branch,
             files,
             directories,
             home,

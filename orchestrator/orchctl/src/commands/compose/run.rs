@@ -112,16 +112,20 @@ async fn deploy_dependencies(
             .0
             .remove(&name)
             .unwrap_or_default();
-        let submission = up::deploy(
+        let mut submission = up::deploy(
             &prepared,
             Deployment {
                 verb: Verb::Run,
                 awaited,
                 ..Deployment::default()
             },
-        );
+        )?;
+        // The volumes that only this service has must get their data too.
+        if let (Some(service), Some(_)) = (&service, &prepared.branch) {
+            submission.specs.insert(name, service.spec.clone());
+        }
         own = service.map(|service| (service.spec, prepared));
-        submission
+        Ok(submission)
     };
     plans::run(&cluster.client, prepare).await?;
     own.with_context(|| format!("no such service: {key}"))

@@ -222,6 +222,7 @@ fn facts(service: &Service) -> Result<ServiceFacts> {
         created_at: nanoseconds(&service.created_at)?,
         is_stopped: is_stopped(&spec.labels, &spec.task_template.placement.constraints),
         is_scheduled: schedule::is_asked(&spec.labels),
+        host_names: Names::new(),
         container_key: container.labels.get(SERVICE).cloned(),
         mounts: container
             .mounts

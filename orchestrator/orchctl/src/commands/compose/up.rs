@@ -10,7 +10,7 @@ use super::files::Files;
 use super::plans::{self, Submission};
 use super::prepare::{Prepared, Purpose};
 use super::stored::STORED_STACKS;
-use super::{Cluster, dry_run, history, safeguards};
+use super::{Cluster, branch, dry_run, history, safeguards};
 use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
 use crate::client::{self, credentials};
 use crate::commands::stack::deploy::{keep_what_is_known, print_notices};
@@ -70,7 +70,11 @@ pub async fn run(
             error = Box::pin(attached()?.fail(error)).await;
         }
         return Err(error);
-    } else if args.no_start {
+    }
+    if prepared.branch.is_some() {
+        branch::announce(client, &prepared.stored).await?;
+    }
+    if args.no_start {
         return prepared.finish(cluster).await;
     }
     announce(cluster, prepared).await?;
@@ -120,6 +124,7 @@ fn named(prepared: &Prepared, args: &ComposeUp) -> Result<Names> {
 
 /// Completes a deployment with the prepared services.
 pub fn deploy(prepared: &Prepared, mut deployment: Deployment) -> Result<Submission> {
+    deployment.branch = prepared.branch.clone().map(Box::new);
     let (mut specs, mut logins) = (Vec::new(), Vec::new());
     for service in &prepared.stack.services {
         let (name, mut spec) = (&service.name, service.spec.clone());

@@ -10,6 +10,7 @@ mod verify;
 
 use anyhow::Result;
 use jiff::Timestamp;
+pub(super) use operation::await_copy;
 use orch_api_types::orch::{StackVolumes, Volume, Volumes};
 use orch_common::labels::volumes::REPOSITORY as LABEL;
 use serde_json::json;
@@ -41,6 +42,14 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Move { wait, to, name } => {
             let call = act(client, &name, "move").query("node", &to.unwrap_or_default());
             operation::run(client, &name, call, &wait).await
+        }
+        VolumeCommand::Clone {
+            wait,
+            name,
+            new_name,
+        } => {
+            let call = act(client, &name, "clone").query("as", &new_name);
+            operation::run(client, &new_name, call, &wait).await
         }
         VolumeCommand::Backup { wait, to, name } => {
             warn_of_passed_over_backup(client, &name).await;

@@ -43,6 +43,18 @@ pub(super) async fn run(
     Ok(output::report(&format!("{name}: {}\n", ended.message))?)
 }
 
+/// Waits until a new volume has the data of its source. Returns the result for users.
+pub(in crate::commands) async fn await_copy(
+    client: &Client,
+    name: &str,
+    id: &str,
+) -> Result<String> {
+    let ended = await_outcome(client, name, id, true).await?;
+    Ok(ended
+        .with_context(|| format!("{name} is still being copied"))?
+        .message)
+}
+
 /// An operation that has succeeded.
 pub(super) struct Ended {
     pub message: String,
@@ -61,7 +73,7 @@ struct Scope {
 
 impl Scope {
     async fn fetch(client: &Client, kind: &str, volumes: &[String]) -> Result<Self> {
-        if kind == "backup" {
+        if kind == "backup" || kind == "clone" {
             return Ok(Self::default());
         }
         Ok(Self {

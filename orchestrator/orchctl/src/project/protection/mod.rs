@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use orch_api_types::{Labels, ServiceSpec};
 use orch_common::labels::volumes::{
-    BACKUP, KEEP, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY, VERIFY,
+    BACKUP, KEEP, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY, VERIFY,
 };
 use orch_compose::Node;
 
@@ -115,10 +115,11 @@ impl Setting {
 pub(super) struct OptOut {
     backup: bool,
     recover: bool,
+    pub data_from: bool,
 }
 
 impl Service {
-    /// Reads a service's `x-orch: {backup: false, recover: false}`.
+    /// Reads a service's `x-orch: {backup: false, recover: false, data-from: false}`.
     pub(super) fn read_opt_out(&mut self, extension: &Node) {
         let Some(entries) = extension.as_map() else {
             let refusal = "x-orch must be a map, such as {backup: false}";
@@ -129,9 +130,10 @@ impl Service {
             match (key.as_str(), is_wanted) {
                 ("backup", Some(is_wanted)) => self.opt_out.backup = !is_wanted,
                 ("recover", Some(is_wanted)) => self.opt_out.recover = !is_wanted,
+                ("data-from", Some(is_wanted)) => self.opt_out.data_from = !is_wanted,
                 _ => self.refusals.push(format!(
-                    "x-orch.{key}: a service can only have \"backup: false\" and \"recover: \
-                     false\"; the rest of x-orch belongs at the top level of the file"
+                    "x-orch.{key}: a service can only have \"backup: false\", \"recover: false\" \
+                     and \"data-from: false\"; the rest of x-orch belongs at the top level of the file"
                 )),
             }
         }
@@ -164,6 +166,20 @@ impl Project {
             };
             self.refusals
                 .push(format!("x-orch.{section}.{key} {fault}"));
+        }
+    }
+
+    /// Turns off the backups and the recovery in the files, which are meant for the original of a
+    /// copy. Flags can still ask for them.
+    pub fn disable_protection(&mut self) {
+        for setting in [Setting::Schedule, Setting::MaxLoss] {
+            self.protection.insert(setting, OFF.to_owned());
+        }
+        let prefix = format!("{POLICY}.");
+        for service in self.services.values_mut() {
+            if let Some(labels) = service.keys["deploy"]["labels"].as_object_mut() {
+                labels.retain(|key, _| !key.starts_with(&prefix));
+            }
         }
     }
 

@@ -70,6 +70,7 @@ pub fn token_rows(tokens: &[Token], now: Timestamp) -> Vec<Row> {
             ("config", &rights.configs),
             ("image", &rights.images),
             ("hostname", &rights.hosts),
+            ("data-from", &rights.data_from),
         ];
         let grants = grants
             .iter()

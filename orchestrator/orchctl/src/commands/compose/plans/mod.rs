@@ -120,7 +120,7 @@ async fn attempt(
     interrupts: &mut Signal,
 ) -> Result<bool> {
     let (plan, project) = (submission.plan()?, &submission.project);
-    if plan.steps.is_empty() {
+    if plan.steps.is_empty() && submission.specs.is_empty() {
         return Ok(true);
     }
     let mut changed = Vec::from_iter(project.services.values());

@@ -1,0 +1,76 @@
+//! What a branch's client needs to know of the stack that it copies, and no more.
+
+use axum::Json;
+use axum::extract::State;
+use http::Method;
+use orch_api_types::orch::NodeVolume;
+use orch_core::control::stack::{Submission, check_data_source, current_stack};
+use orch_core::store;
+use orch_stack::record::OwnedVolume;
+use orch_stack::request::Operation;
+use orchd_cluster::manager::now;
+
+use crate::access::caller::Caller;
+use crate::context::Api;
+use crate::error::ApiError;
+use crate::handlers::stack_volumes::ask_all;
+use crate::wire::extract::{Params, Path};
+
+/// `GET /orch/stacks/{name}/data-source?source=STACK`: the volumes of the source's directories,
+/// under the names that their copies would have. Fails if the project cannot become its branch.
+pub(super) async fn directories(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(name): Path,
+    mut params: Params,
+) -> Result<Json<Vec<NodeVolume>>, ApiError> {
+    let (manager, source) = (api.manager()?, params.text("source").to_owned());
+    let state = manager.state();
+    check_data_source(
+        &state,
+        caller.actor(),
+        &current_stack(&state, &name),
+        &source,
+    )?;
+    let mut owned = current_stack(&state, &source).record.volumes;
+    owned.retain(|_, volume| matches!(volume, OwnedVolume::Directory(_)));
+    if owned.is_empty()
+        || caller
+            .actor()
+            .authorize_data_source(&state, &source)
+            .is_err()
+    {
+        return Ok(Json(Vec::new()));
+    }
+    params.set("names", &Vec::from_iter(owned.keys().cloned()).join(","));
+    // A directory that a task has just written to is tracked only after its node's next report.
+    params.set("report", "1");
+    let mut volumes = ask_all(manager, Method::GET, &source, &params)
+        .await
+        .volumes;
+    volumes.retain(|volume| owned.contains_key(&volume.name) && !volume.superseded);
+    // The backups of a directory outlive its node.
+    owned.retain(|name, _| {
+        state.volume(name).is_some() && volumes.iter().all(|found| found.name != *name)
+    });
+    volumes.extend(owned.into_keys().map(|name| NodeVolume {
+        name,
+        ..NodeVolume::default()
+    }));
+    for volume in &mut volumes {
+        volume.name = volume.name.replacen(&source, &name, 1);
+    }
+    Ok(Json(volumes))
+}
+
+/// What the user of a branch should know about a request. The leader reports a refusal.
+pub(super) fn notices(state: &store::State, submission: &Submission) -> Vec<String> {
+    if !matches!(&submission.request.operation, Operation::Deploy(deployment) if deployment.branch.is_some())
+    {
+        return Vec::new();
+    }
+    submission
+        .dry_run(state, now())
+        .map(|tried| tried.branching.notices)
+        .unwrap_or_default()
+}

@@ -1,0 +1,189 @@
+//! Applies `--data-from` and `--egress` when a plan is accepted. All copies are ordered at once,
+//! because the volumes of a group must be from one instant, while their services start in turn.
+
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orch_stack::Names;
+use orch_stack::branch::{Branch, BranchRequest, DataSource, Egress};
+use orch_stack::request::{Operation, Removal};
+
+use super::record::current_stack;
+use crate::control::confinement::{close_egress, drop_routes};
+use crate::control::{Actor, ControlError};
+use crate::objects::token::stack_of;
+use crate::objects::{PlanInput, ServiceSpec, Stack};
+use crate::store::{State, Tx};
+use crate::volume_lifecycle::clones;
+
+/// What a plan does because its project is a branch.
+#[derive(Debug, Default)]
+pub struct Branching {
+    /// The source of each volume that it copies.
+    pub copies: BTreeMap<String, String>,
+    /// What its user should know.
+    pub notices: Vec<String>,
+}
+
+/// Stores the settings, orders the copies, and adapts the specs in `input`.
+pub(super) fn apply(
+    tx: &mut Tx<'_>,
+    name: &str,
+    operation: &Operation,
+    input: &mut PlanInput,
+) -> Result<Branching, ControlError> {
+    if let Operation::Remove(removal) = operation {
+        cancel_copies(tx, name, removal);
+    }
+    let Operation::Deploy(deployment) = operation else {
+        return Ok(Branching::default());
+    };
+    let Some(request) = &deployment.branch else {
+        return Ok(Branching::default());
+    };
+    let stack = current_stack(tx, name);
+    let Some(source) = &request.source else {
+        return end(tx, stack, request).map(|()| Branching::default());
+    };
+    let mut branching = begin(tx, stack, source, request, input)?;
+    for service in input.services.values_mut() {
+        for host in adapt_to_branch(tx, &mut service.spec)? {
+            branching.notices.push(format!(
+                "{} does not serve {host}, because a copy takes over no route of {}",
+                service.spec.name, source.stack
+            ));
+        }
+    }
+    Ok(branching)
+}
+
+/// Makes a spec what its project would deploy. Returns the host names that it has lost.
+pub fn adapt_to_branch(state: &State, spec: &mut ServiceSpec) -> Result<Names, ControlError> {
+    let stack = stack_of(&spec.labels).and_then(|name| state.stack_by_name(name));
+    let Some(branch) = stack.and_then(|stack| stack.record.branch.as_ref()) else {
+        return Ok(Names::new());
+    };
+    close_egress(state, spec)?;
+    let reserved = current_stack(state, &branch.source.stack).record.host_names;
+    Ok(drop_routes(
+        spec,
+        &reserved.into_values().flatten().collect(),
+    ))
+}
+
+fn begin(
+    tx: &mut Tx<'_>,
+    mut stack: Stack,
+    source: &DataSource,
+    request: &BranchRequest,
+    input: &PlanInput,
+) -> Result<Branching, ControlError> {
+    let actor = Actor {
+        token: input.token.clone(),
+        rights: input.rights.clone(),
+    };
+    let actor = actor.current(tx, tx.now())?;
+    check_data_source(tx, &actor, &stack, &source.stack)?;
+    let specs = input.services.values().map(|service| &service.spec);
+    let mut found = volumes::survey(tx, &stack, source, request, specs)?;
+    let mut copies = BTreeMap::new();
+    for new in &found.new {
+        actor.authorize_data_source(tx, &source.stack)?;
+        actor.authorize_clone(tx, &new.source, &new.name)?;
+        copies.insert(new.name.clone(), new.source.clone());
+    }
+    let mut operations = stack
+        .record
+        .branch
+        .take()
+        .map(|branch| branch.copies)
+        .unwrap_or_default();
+    for name in operations
+        .keys()
+        .filter(|name| found.excluded.contains(*name))
+    {
+        clones::withdraw(tx, name);
+    }
+    let ordered = clones::order(tx, found.new, source.is_backup)?;
+    if BTreeSet::from_iter(ordered.values()).len() > 1 {
+        found
+            .notices
+            .push("volumes that no service connects are copied at different instants".to_owned());
+    }
+    operations.extend(ordered.into_iter().map(|(name, id)| (name, id.into())));
+    stack.record.volumes.extend(found.owned);
+    stack.record.branch = Some(Branch {
+        source: source.clone(),
+        egress: request.egress,
+        copies: operations,
+    });
+    tx.put(stack);
+    Ok(Branching {
+        copies,
+        notices: found.notices,
+    })
+}
+
+/// Fails unless a project may become a branch of `source`. One that is so already goes on without
+/// the source and without the grant, as long as it needs no further copy.
+pub fn check_data_source(
+    state: &State,
+    actor: &Actor,
+    stack: &Stack,
+    source: &str,
+) -> Result<(), ControlError> {
+    let (name, branch) = (&stack.name, stack.record.branch.as_ref());
+    if branch.is_some_and(|branch| branch.source.stack == source) {
+        return Ok(());
+    }
+    actor.authorize_data_source(state, source)?;
+    let record = current_stack(state, source).record;
+    let refusal = if name == source {
+        format!("project {name} cannot copy its own data: name the copy with -p")
+    } else if record.services.is_empty() && record.volumes.is_empty() {
+        format!("cannot copy the data of {source}: no such stack, see \"orchctl stack ls\"")
+    } else if branch.is_none() && !stack.record.services.is_empty() {
+        // A forgotten -p would otherwise cut production off, and end its backups.
+        format!(
+            "project {name} is deployed with its own data, and --data-from replaces none: name a new project with -p"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ControlError::FailedPrecondition(refusal))
+}
+
+fn end(tx: &mut Tx<'_>, mut stack: Stack, request: &BranchRequest) -> Result<(), ControlError> {
+    let Some(branch) = stack.record.branch.take() else {
+        return Ok(());
+    };
+    if request.egress == Egress::Closed {
+        return Err(ControlError::FailedPrecondition(format!(
+            "as an ordinary project, {} could call out with the data of {}: confirm that with \"--egress open\"",
+            stack.name, branch.source.stack
+        )));
+    }
+    branch
+        .copies
+        .keys()
+        .for_each(|name| clones::withdraw(tx, name));
+    tx.put(stack);
+    Ok(())
+}
+
+/// A volume cannot be deleted during its operation.
+fn cancel_copies(tx: &mut Tx<'_>, stack: &str, removal: &Removal) {
+    if let Some(branch) = tx
+        .stack_by_name(stack)
+        .and_then(|stack| stack.record.branch.clone())
+    {
+        for name in branch
+            .copies
+            .keys()
+            .filter(|name| removal.volumes.contains(*name))
+        {
+            clones::cancel(tx, name);
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Fills new volumes with the data of others. See docs/design/branch-data.md.
+//!
+//! A [`CloneOrder`] waits until its source is idle, becomes a clone or a restore, and ends when the
+//! copy's first task has a place to run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::operations::{self, CANCELED};
+use super::{Need, backups, change, clone_placement, find, tracking};
+use crate::ids::{CopyId, NodeId};
+use crate::objects::cloning::{CloneOrder, Cloning};
+use crate::objects::operation::{OperationKind, Restore, RestoreRequest, Work};
+use crate::objects::options::volumes::{CONSISTENCY, Consistency};
+use crate::objects::volume::{CopyStatus, Outcome};
+use crate::objects::{Labels, Volume};
+use crate::refusal::ControlError;
+use crate::store::{State, Tx};
+use crate::volume_binding::{Group, awaited_nodes, unavailability};
+
+/// A volume to fill.
+#[derive(Debug, Clone)]
+pub(crate) struct NewVolume {
+    pub name: String,
+    pub source: String,
+    /// See [`CloneOrder::labels`].
+    pub labels: Option<Labels>,
+}
+
+/// Whether a volume has data on some node, or is about to get some.
+pub(crate) fn exists(state: &State, name: &str) -> bool {
+    let record = state.volume_by_name(name);
+    if let Some(volume) = record.filter(|volume| volume.clone_order.is_some()) {
+        return volume.clone_error().is_none() || volume.operation.is_some();
+    }
+    record.is_some_and(|volume| {
+        volume.current.is_some() || volume.operation.is_some() || volume.is_forgotten
+    }) || state
+        .nodes()
+        .any(|node| node.has_volume(name) && !tracking::is_vacant(node, name))
+}
+
+/// `volume clone`. Returns the ID of its operation.
+pub(crate) fn clone_volume(
+    tx: &mut Tx<'_>,
+    source: String,
+    name: String,
+) -> Result<Option<CopyId>, ControlError> {
+    let is_untracked = tx.volume(&name).is_none();
+    if exists(tx, &name) || (is_untracked && tx.tasks_mounting(&name).any(|task| task.is_wanted()))
+    {
+        return Err(ControlError::FailedPrecondition(format!(
+            "volume {name} exists, and a clone replaces nothing: choose another name"
+        )));
+    }
+    let new = NewVolume {
+        name: name.clone(),
+        source,
+        labels: None,
+    };
+    Ok(order(tx, vec![new], false)?.remove(&name))
+}
+
+/// Orders the copies, one batch for each group of sources. Returns each volume's operation.
+pub(crate) fn order(
+    tx: &mut Tx<'_>,
+    mut volumes: Vec<NewVolume>,
+    is_from_backup: bool,
+) -> Result<BTreeMap<String, CopyId>, ControlError> {
+    for new in &volumes {
+        check_source(tx, &new.source, is_from_backup).map_err(|reason| {
+            ControlError::FailedPrecondition(format!("cannot copy {}: {reason}", new.source))
+        })?;
+    }
+    let mut ordered = BTreeMap::new();
+    while let Some(first) = volumes.first() {
+        let group = Group::of(tx, [&first.source]);
+        let mut sources = BTreeSet::from_iter(group.volumes().map(|volume| &volume.name));
+        // One capture fills one volume, so a second copy of a source needs another batch.
+        let batch = Vec::from_iter(volumes.extract_if(.., |new| sources.remove(&new.source)));
+        let names = BTreeSet::from_iter(batch.iter().map(|new| new.name.clone()));
+        let id = CopyId::from_random(tx.random());
+        for new in batch {
+            let known = tx.volume(&new.name).map(|volume| Volume::clone(volume));
+            let mut volume = known.unwrap_or_else(|| Volume::named(new.name));
+            volume.clone_order = Some(Box::new(CloneOrder {
+                id: id.clone(),
+                batch: names.clone(),
+                source: new.source,
+                is_from_backup,
+                labels: new.labels,
+                error: None,
+            }));
+            tx.put(volume);
+        }
+        ordered.extend(names.into_iter().map(|name| (name, id.clone())));
+    }
+    Ok(ordered)
+}
+
+/// Returns the source's record, unless waiting would not make it readable.
+fn check_source(state: &State, name: &str, is_from_backup: bool) -> Result<Volume, String> {
+    if let Some(node) = awaited_nodes(state).next() {
+        return Err(format!(
+            "the cluster was restored, and waits for the volumes of {}: try again",
+            node.name()
+        ));
+    }
+    let source = find(state, name).map_err(|error| error.to_string())?;
+    if is_from_backup {
+        return Ok(source);
+    }
+    let obstacle = if unavailability(state, &source).is_some() {
+        format!("it is unavailable, as \"orchctl volume inspect {name}\" explains")
+    } else if source
+        .current
+        .iter()
+        .all(|copy| copy.status == CopyStatus::New)
+    {
+        return Err("no task has used it yet: wait until its service runs".to_owned());
+    } else if backups::has_driver_options(state, &source) {
+        return Err("it has driver options, so its data is outside of the engine".to_owned());
+    } else if backups::method(state, &source).consistency != Consistency::Pause {
+        format!("its label {CONSISTENCY} rules out the pause that a copy needs")
+    } else {
+        return Ok(source);
+    };
+    Err(format!(
+        "{obstacle}. To copy its backup instead, use \"--data-from STACK@backup\" or \"orchctl volume restore --as\""
+    ))
+}
+
+/// Begins the operation of a volume's order when its sources are idle.
+pub(super) fn advance(tx: &mut Tx<'_>, name: &str) -> Option<Need> {
+    let order = tx.volume_by_name(name)?.waiting_clone()?.clone();
+    let members = order.batch.iter().filter_map(|name| {
+        let own = tx
+            .volume(name)?
+            .waiting_clone()
+            .filter(|own| own.id == order.id)?;
+        Some((own.source.clone(), name.clone()))
+    });
+    let targets = BTreeMap::from_iter(members);
+    let sources = targets
+        .keys()
+        .map(|source| check_source(tx, source, order.is_from_backup));
+    let begun = match Result::<Vec<_>, _>::from_iter(sources) {
+        Err(error) => Err(error),
+        Ok(_) if order.is_from_backup => begin_restore(tx, order.id, &targets),
+        Ok(sources) if sources.iter().any(is_busy) => return Some(Need::CloneSource),
+        Ok(sources) => begin_clone(tx, order.id, &sources, &targets),
+    };
+    if let Err(error) = begun {
+        targets.values().for_each(|name| fail(tx, name, &error));
+    }
+    None
+}
+
+/// The source's own requests and moves go first.
+fn is_busy(source: &Volume) -> bool {
+    !source.is_present()
+        || source.operation.is_some()
+        || source.is_queued
+        || !source.queue.is_empty()
+}
+
+fn begin_clone(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    sources: &[Volume],
+    targets: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let owners = BTreeSet::from_iter(sources.iter().filter_map(Volume::owner));
+    let [owner] = Vec::from_iter(owners)[..] else {
+        return Err("the volumes of its group are on several nodes".to_owned());
+    };
+    let pauses = sources
+        .iter()
+        .map(|source| backups::method(tx, source).max_pause);
+    let work = Work::Clone(Cloning {
+        targets: targets.clone(),
+        max_pause: pauses.min().unwrap_or_default(),
+    });
+    let names = targets.keys().chain(targets.values()).cloned().collect();
+    operations::begin(tx, id, work, names, (Some(owner), owner));
+    Ok(())
+}
+
+fn begin_restore(
+    tx: &mut Tx<'_>,
+    id: CopyId,
+    targets: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let mut snapshots = BTreeMap::new();
+    for (source, name) in targets {
+        let request = RestoreRequest {
+            name: source.clone(),
+            ..RestoreRequest::default()
+        };
+        let mut choice = backups::choice(tx, &request)?;
+        choice.is_companion = !snapshots.is_empty();
+        snapshots.insert(name.clone(), choice);
+    }
+    let (group, sources) = (
+        Group::of(tx, targets.values()),
+        Group::of(tx, targets.keys()),
+    );
+    let home = sources.volumes().find_map(|source| source.owner());
+    let node =
+        clone_placement::choose(tx, &group, &sources, home).ok_or("no node can run its tasks")?;
+    let work = Work::Restore(Restore {
+        snapshots,
+        is_automatic: false,
+    });
+    operations::begin(
+        tx,
+        id,
+        work,
+        targets.values().cloned().collect(),
+        (None, &node),
+    );
+    Ok(())
+}
+
+/// Fails a volume's order if its operation has not begun.
+pub(super) fn fail(tx: &mut Tx<'_>, name: &str, error: &str) {
+    let at = tx.now();
+    change(tx, name, |_, volume| {
+        if let Some(order) = volume.waiting_clone() {
+            volume.record_outcome(Outcome {
+                id: order.id.clone(),
+                kind: OperationKind::Clone,
+                at,
+                is_success: false,
+                message: error.to_owned(),
+            });
+        }
+    });
+}
+
+/// Stops filling or placing a copy whose project is being removed.
+pub(crate) fn cancel(tx: &mut Tx<'_>, name: &str) {
+    fail(tx, name, CANCELED);
+    if let Some(volume) = tx.volume_by_name(name).cloned() {
+        let operation = volume.operation.as_ref().and_then(|id| tx.operation(id));
+        if volume.unfilled_clone().is_some()
+            || operation.is_some_and(|own| own.kind() == OperationKind::Move)
+        {
+            operations::cancel(tx, &volume);
+        }
+    }
+}
+
+/// Lets a volume whose copy has failed start empty.
+pub(crate) fn withdraw(tx: &mut Tx<'_>, name: &str) {
+    change(tx, name, |_, volume| {
+        if volume.clone_error().is_some() {
+            (volume.clone_order, volume.outcome) = (None, None);
+        }
+    });
+}
+
+/// Ends the orders of a group whose copies are complete, and moves them if another node suits
+/// better. Only tasks say which nodes are possible, so this waits for the first one.
+pub(super) fn place(tx: &mut Tx<'_>, name: &String) {
+    let Some(volume) = tx
+        .volume(name)
+        .filter(|volume| volume.clone_order.is_some())
+        .cloned()
+    else {
+        return;
+    };
+    let group = Group::of(tx, [name]);
+    let (copies, others): (Vec<_>, Vec<_>) = group
+        .volumes()
+        .partition(|member| member.clone_order.is_some());
+    let is_ready = |copy: &&Arc<Volume>| {
+        copy.is_present() && copy.operation.is_none() && unavailability(tx, copy).is_none()
+    };
+    if !copies.iter().all(is_ready) || !group.tasks(tx).iter().any(|task| task.is_wanted()) {
+        return;
+    }
+    let sources = Group::of(
+        tx,
+        copies
+            .iter()
+            .filter_map(|copy| Some(&copy.clone_order.as_ref()?.source)),
+    );
+    let settled = others.iter().find_map(|other| other.owner()).cloned();
+    let target = settled.or_else(|| clone_placement::choose(tx, &group, &sources, volume.owner()));
+    let mut by_node = BTreeMap::<&NodeId, BTreeSet<String>>::new();
+    for copy in copies {
+        change(tx, &copy.name, |_, copy| copy.clone_order = None);
+        if let Some(owner) = copy.owner() {
+            by_node.entry(owner).or_default().insert(copy.name.clone());
+        }
+    }
+    for (owner, names) in by_node {
+        if let Some(target) = target.as_ref().filter(|target| *target != owner) {
+            let id = CopyId::from_random(tx.random());
+            operations::begin(
+                tx,
+                id,
+                Work::Move {
+                    is_automatic: false,
+                },
+                names,
+                (Some(owner), target),
+            );
+        }
+    }
+}

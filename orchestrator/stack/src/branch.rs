@@ -1,0 +1,80 @@
+//! A branch is a project that starts with a copy of another stack's data.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Names;
+
+/// What a project's record says about its copied data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Branch {
+    /// Where its new volumes get their data.
+    pub source: DataSource,
+    /// Whether its services may connect to anything outside of the project.
+    pub egress: Egress,
+    /// The volumes that were copied, or are being copied, each with the ID of that operation.
+    pub copies: BTreeMap<String, String>,
+}
+
+/// The value of `--data-from`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DataSource {
+    /// The name of a stack.
+    pub stack: String,
+    /// Whether its backups are read instead of its volumes.
+    pub is_backup: bool,
+}
+
+/// The value of `--egress`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Egress {
+    /// A service without its own `orch.policy.to` reaches only its project.
+    #[default]
+    Closed,
+    /// The project's files decide.
+    Open,
+}
+
+/// What a deployment asks of a branch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BranchRequest {
+    /// `None` turns a branch into an ordinary project.
+    pub source: Option<DataSource>,
+    /// See [`Branch::egress`].
+    pub egress: Egress,
+    /// The services whose volumes start empty.
+    pub excluded: Names,
+    /// The volumes of the directories that are data. The others have the branch's own files.
+    pub directories: Names,
+    /// Whether its success must prove a restore of the backups, so that no volume may exist yet.
+    pub is_drill: bool,
+}
+
+impl FromStr for DataSource {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let stack = text.strip_suffix("@backup").unwrap_or(text);
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
+        if stack.is_empty() || !stack.chars().all(is_allowed) {
+            return Err("expected STACK or STACK@backup");
+        }
+        Ok(Self {
+            stack: stack.to_owned(),
+            is_backup: stack != text,
+        })
+    }
+}
+
+impl fmt::Display for DataSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let suffix = if self.is_backup { "@backup" } else { "" };
+        write!(f, "{}{suffix}", self.stack)
+    }
+}
