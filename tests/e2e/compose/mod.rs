@@ -5,6 +5,7 @@ mod addresses;
 mod branches;
 mod copies;
 mod data;
+mod data_from;
 mod deployments;
 mod drain;
 mod first_write;

@@ -1,6 +1,7 @@
 //! Gigabyte transfers and kill matrices, which `cargo xtask test heavy` runs outside of CI.
 
 mod branches;
+mod clones;
 mod database;
 mod disaster;
 mod memory;

@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, reason = "a task runner talks to its user")]
 
 mod balance;
+mod clones;
 mod cluster;
 mod compose;
 mod curves;
@@ -103,7 +104,8 @@ pub struct Options {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=60))]
     pub seconds: u32,
     /// Measure only a part, and do not save the results. `datapath`: any text in the name of a path
-    /// or a metric, such as `floating`. `cluster`: `idle`. `growth`: `orchd`. `compose`: `commands`
+    /// or a metric, such as `floating`. `cluster`: `idle`. `growth`: `orchd`. `compose`: `commands`.
+    /// `volumes`: `clones`
     #[arg(long)]
     pub only: Option<String>,
     /// Also measure this commit, in turns with the checkout; for `datapath`, `cluster`, `starting`
@@ -134,6 +136,7 @@ impl Options {
             (_, None)
             | (Cluster, Some("idle"))
             | (Compose, Some("commands"))
+            | (Subject::Volumes, Some("clones"))
             | (Growth, Some("orchd")) => Ok(()),
             (Datapath, only) if !datapath::select(only, has_earlier).is_empty() => Ok(()),
             (_, Some(only)) => bail!("`bench {name}` has no part {only:?}: see --help for --only"),

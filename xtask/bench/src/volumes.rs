@@ -11,11 +11,14 @@ use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::{Cluster, Task};
 use xtask_base::wait::{self, secs};
 
+use super::clones;
 use super::results::Results;
 use super::run::Run;
 use super::samples::{Aim, Metric, ORCHD, Samples, metric};
 use super::table::Limit;
 
+const TITLE: &str = "Moving and cloning a volume";
+const CLONES: &str = "A branch with 1 GB of PostgreSQL";
 const RSYNC: &str = "rsync over SSH";
 const RESTART: &str = "a restart";
 const MOVE: Metric =
@@ -37,6 +40,10 @@ struct Scene {
 }
 
 pub fn run(run: &mut Run) -> Result<Results> {
+    let clones = clones::measure(run)?.table();
+    if run.only.as_deref() == Some("clones") {
+        return Ok(Results::new(TITLE, String::new()).table(CLONES, clones));
+    }
     let lab = Lab::up(Options::swarm(3))?;
     let scene = Scene::new(lab.hosts())?;
     let mut samples = Samples::of(ORCHD);
@@ -49,7 +56,9 @@ pub fn run(run: &mut Run) -> Result<Results> {
         samples.ratio(MOVE, RSYNC),
         samples.difference(DOWNTIME, RESTART)
     );
-    Ok(Results::new("Moving a volume", headline).table("", samples.table()))
+    Ok(Results::new(TITLE, headline)
+        .table("", samples.table())
+        .table(CLONES, clones))
 }
 
 impl Scene {

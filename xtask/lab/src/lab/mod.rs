@@ -6,6 +6,7 @@
 //!
 //! This module starts and removes the hosts. It must not depend on the tests that use them.
 
+pub mod bank;
 mod cluster;
 pub mod congestion;
 mod daemons;

@@ -1,6 +1,7 @@
 //! Single commands for a project. [`sequences`] mixes them at random.
 
 mod addresses;
+mod data_from;
 mod events;
 mod history;
 mod migration;

@@ -4,6 +4,7 @@ mod admission;
 mod adoption;
 mod automatic;
 mod backups;
+mod clones;
 mod first_backup;
 mod history;
 mod holder;

@@ -17,22 +17,27 @@ enum Change {
     Scale,
     /// Of the service.
     Removal,
+    /// To a volume with a new name.
+    Cloning,
 }
 
-use Change::{Backup, Drain, Move, Removal, Restore, Scale, Update};
+use Change::{Backup, Cloning, Drain, Move, Removal, Restore, Scale, Update};
 
-const ALL: [Change; 7] = [Move, Backup, Restore, Drain, Update, Scale, Removal];
+const ALL: [Change; 8] = [
+    Move, Backup, Restore, Drain, Update, Scale, Removal, Cloning,
+];
 
 /// A row for the change in progress, and a column for the next one, in the order of [`ALL`]. A cell
 /// says whether that is `done`, `queued` or `refused`, and has a `+` if the first task still runs.
 const TABLE: &str = "
-    Move     refused+  queued+   queued+   done+     done+     done      done
-    Backup   queued+   queued+   queued+   done+     done+     done      done
-    Restore  queued+   queued+   refused+  done+     done+     done      done
-    Drain    refused+  queued+   queued+   done+     done+     done      done
-    Update   done+     done+     done+     done+     done+     done      done
-    Scale    done      done      done      done      done      done      done
-    Removal  done      done      done      done      refused   refused   refused";
+    Move     refused+  queued+   queued+   done+     done+     done      done      queued+
+    Backup   queued+   queued+   queued+   done+     done+     done      done      queued+
+    Restore  queued+   queued+   refused+  done+     done+     done      done      queued+
+    Drain    refused+  queued+   queued+   done+     done+     done      done      queued+
+    Update   done+     done+     done+     done+     done+     done      done      done+
+    Scale    done      done      done      done      done      done      done      done
+    Removal  done      done      done      done      refused   refused   refused   done
+    Cloning  queued+   queued+   queued+   done+     done+     done      done      queued+";
 
 impl Bench {
     fn request(&mut self, request: Request) -> Result<(), ControlError> {
@@ -56,6 +61,7 @@ impl Bench {
                 repository: Some("offsite".to_owned()),
                 ..RestoreRequest::default()
             }))?,
+            Cloning => self.clone_data(&format!("copy-{}", self.state.version()))?,
             Drain => self.update_node(0, |spec| spec.availability = Availability::Drain),
             Update => self.update(&service?.id, |spec| spec.task.force_update += 1)?,
             Scale => self.update(&service?.id, |spec| {
@@ -92,7 +98,9 @@ fn play(first: Change, second: Change) -> String {
     let task = bench.serving(&id).id;
     bench.begin(&id, first).unwrap();
     let result = bench.begin(&id, second);
-    let verdict = match (&result, bench.volume("data").queue.is_empty()) {
+    let has_begun =
+        |volume: &Arc<Volume>| volume.queue.is_empty() && volume.waiting_clone().is_none();
+    let verdict = match (&result, bench.state.volumes().all(has_begun)) {
         (Err(_), _) => "refused",
         (Ok(()), false) => "queued",
         (Ok(()), true) => "done",
@@ -105,6 +113,10 @@ fn play(first: Change, second: Change) -> String {
     let mut outcomes = volume.earlier_outcomes.iter().chain(&volume.outcome);
     let is_idle = volume.operation.is_none() && volume.queue.is_empty() && volume.is_present();
     assert!(is_idle && outcomes.all(|ended| ended.is_success), "{what}");
+    assert!(
+        bench.state.volumes().all(|copy| copy.is_present()),
+        "{what}"
+    );
     // Only a service ties its volumes together.
     assert!(
         first == Removal || bench.owner("data") == bench.owner("wal"),
