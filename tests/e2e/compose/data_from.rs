@@ -58,8 +58,13 @@ impl<'a> Scene<'a> {
 fn deployer_branches_with_data_and_its_own_code_and_cannot_call_out() -> Result<()> {
     in_lab_with(Options::swarm(2), &[Fault::PolicyDenials], |stage| {
         let (scene, address) = (Scene::new(stage)?, stage.host(1)?.address());
+        let busybox = xtask_base::busybox::program().display().to_string();
         scene.says(
-            "busybox httpd -p 9025 -h code </dev/null >/dev/null 2>&1; orchctl api enable
+            &format!("{busybox} httpd -p 9025 -h code </dev/null >/dev/null 2>&1"),
+            &[],
+        )?;
+        scene.says(
+            "orchctl api enable
              orchctl token create ci --role deployer --stack 'pr-*' --context-file ci.context
              orchctl context import ci ci.context",
             &[],

@@ -97,7 +97,11 @@ pub fn arrange(name: &str, command: &[String]) -> Result<Infallible> {
 
 /// Removes the cgroups of the isolated program `name`, which has ended.
 pub fn clean(name: &str) -> Result<()> {
-    for hierarchy in Hierarchy::all()? {
+    let hierarchies = Hierarchy::all()?;
+    for hierarchy in &hierarchies {
+        lab::thaw(&hierarchy.folder(name));
+    }
+    for hierarchy in hierarchies {
         let folder = hierarchy.folder(name);
         // A cgroup can be removed only when its last process is gone. Killed processes may need
         // some time for that.

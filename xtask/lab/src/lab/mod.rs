@@ -66,7 +66,7 @@ use lock::Lock;
 pub use log::{expect_error, expect_exit};
 pub use nat::{Nat, PRIVATE_ADDRESS};
 pub(crate) use sweep::mount_points;
-pub use sweep::{leftovers, remove_cgroup, sweep};
+pub use sweep::{leftovers, remove_cgroup, sweep, thaw};
 
 /// Smallest MTU with which IPv6 works (RFC 8200, section 5).
 const IPV6_LEAST_MTU: u16 = 1280;

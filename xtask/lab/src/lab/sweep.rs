@@ -173,10 +173,21 @@ fn cgroups() -> Vec<PathBuf> {
 }
 
 fn remove_cgroups() -> Result<()> {
+    cgroups().iter().for_each(|cgroup| thaw(cgroup));
     for cgroup in cgroups() {
         remove_cgroup(&cgroup)?;
     }
     Ok(())
+}
+
+/// Thaws a cgroup and the cgroups in it. With version 1 of cgroups, not even SIGKILL ends a process
+/// of a container that a backup has paused.
+pub fn thaw(cgroup: &Path) {
+    // Other hierarchies lack this file, and a cgroup can vanish at any time.
+    if fs::write(cgroup.join("freezer.state"), "THAWED").is_ok() {
+        let entries = fs::read_dir(cgroup).into_iter().flatten().flatten();
+        entries.for_each(|entry| thaw(&entry.path()));
+    }
 }
 
 /// Removes a cgroup and the cgroups in it, the innermost first. Fails if one still has a process.
