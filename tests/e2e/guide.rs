@@ -79,6 +79,8 @@ const MOVING: &str = "moving-from-swarm.md";
 const PRODUCTION: &str = "production.md";
 /// This page changes the current context, so it has its own cluster.
 pub const BRANCHES: &str = "branches.md";
+/// This page needs PostgreSQL, which the scenario in `compose/data_from.rs` has.
+pub const BRANCH_DATA: &str = "branch-data.md";
 /// This page is the scenario of `compose/deployments.rs`.
 pub const DEPLOYMENTS: &str = "deployments.md";
 /// This page needs hosts behind NAT, which the scenario in `nat.rs` has.
@@ -204,6 +206,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
             MOVING,
             PRODUCTION,
             BRANCHES,
+            BRANCH_DATA,
             DEPLOYMENTS,
             POSTGRES,
             VPN,

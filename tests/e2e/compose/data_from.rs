@@ -2,11 +2,12 @@
 
 use anyhow::Result;
 use orch_lab::lab::Options;
-use orch_lab::lab::projects::Project;
+use orch_lab::lab::projects::{POSTGRES, Project};
 use orch_lab::story::stage::{Stage, contains};
 
 use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::guide::{self, BRANCH_DATA, reader::Reader};
+use crate::harness::{in_lab_with, in_swarm};
 use crate::volumes::Operator;
 
 const ROWS: &str = "exec -T app cat /named/row /anonymous/row /uploads/row /code/version | xargs";
@@ -93,7 +94,7 @@ fn deployer_branches_with_data_and_its_own_code_and_cannot_call_out() -> Result<
         scene.says("orchctl audit", &["volume.clone"])?;
 
         let call = |port| {
-            format!("{branch} run --rm -T cache wget -T 5 -qO- {address}:{port}/version </dev/null")
+            format!("{branch} run --rm -T cache wget -qO- {address}:{port}/version </dev/null")
         };
         for port in [9025, 30080] {
             scene.says(&format!("! {}", call(port)), &["refused"])?;
@@ -145,5 +146,13 @@ fn drill_passes_only_on_data_that_it_has_just_restored() -> Result<()> {
             "orchctl compose -p drill down -v; ! orchctl volume ls -q | grep drill",
             &[],
         )
+    })
+}
+
+#[test]
+fn guide_page_tries_a_migration_on_a_copy_and_undoes_it_in_staging() -> Result<()> {
+    in_swarm(1, |stage| {
+        POSTGRES.import_into(stage.host(1)?)?;
+        guide::play(stage, &Reader::new(stage.cluster.hosts())?, BRANCH_DATA)
     })
 }
