@@ -14,6 +14,9 @@ use crate::{Labels, Names};
 pub struct Record {
     /// The deployed services.
     pub services: BTreeMap<String, Member>,
+    /// The flags of the last `up` that has selected each service, as the labels that stand for
+    /// them. That command may have failed before the service got those.
+    pub settings: BTreeMap<String, Labels>,
     /// The volumes that its services have declared, including those of its directories.
     pub volumes: BTreeMap<String, OwnedVolume>,
     /// The networks that it has created.
@@ -60,8 +63,6 @@ pub struct Member {
     pub slots: BTreeSet<u64>,
     /// The project's volumes that it mounts.
     pub volumes: Names,
-    /// The remembered flags of `up`, such as `sleep-after`.
-    pub settings: Labels,
 }
 
 /// When the tasks of a service run.
@@ -154,6 +155,13 @@ impl Record {
         self.services
             .values()
             .any(|member| member.volumes.contains(volume))
+    }
+
+    /// Forgets the flags of `removed` services, and with the last one those of the project.
+    pub fn forget_settings(&mut self, removed: &Names) {
+        let is_down = self.services.is_empty() && !removed.is_empty();
+        self.settings
+            .retain(|name, _| !is_down && !removed.contains(name));
     }
 
     /// Forgets that the project is a branch once its services and its copied data are gone.

@@ -89,9 +89,6 @@ impl Objects {
             .into_iter()
             .flat_map(|names| names.split(','));
         let earlier = earlier.map(|name| format!("{}_{}", self.stack, name.trim()));
-        let settings = labels
-            .iter()
-            .filter_map(|(key, value)| Some((key.strip_prefix(FLAG)?.to_owned(), value.clone())));
         Member {
             key: self.key_of(service),
             kind,
@@ -101,7 +98,6 @@ impl Objects {
             is_stopped: service.is_stopped,
             slots: service.slots.clone(),
             volumes: Names::new(),
-            settings: settings.collect(),
         }
     }
 }

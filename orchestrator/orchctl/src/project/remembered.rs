@@ -1,6 +1,7 @@
 //! Settings that a flag of `compose up` gives, and that stay until a flag removes them.
 //!
-//! Each is a label of the services that were deployed with it, so it holds for every checkout.
+//! The project's record has them, so they hold for every checkout, and after a failed deployment.
+//! Each is also a label of the services that were deployed with it, which released clients read.
 //! A flag changes only the services that its command deploys. It ends with `down`, unless that
 //! records it, as it does those of [`super::protection`].
 
@@ -8,6 +9,7 @@ use std::collections::BTreeMap;
 
 use orch_api_types::ServiceSpec;
 use orch_stack::labels::FLAG;
+use orch_stack::record::Record;
 use serde_json::json;
 
 use super::{Project, Service};
@@ -20,6 +22,24 @@ pub(super) fn label_of(flag: &str) -> String {
 }
 
 impl Project {
+    /// The `deployed` services, with the flags in the `record` instead of their own. Also has the
+    /// services that a failed command has not created.
+    pub fn with_stored_flags(
+        &self,
+        deployed: &BTreeMap<String, ServiceSpec>,
+        record: &Record,
+    ) -> BTreeMap<String, ServiceSpec> {
+        let mut specs = deployed.clone();
+        for (name, flags) in &record.settings {
+            let member = record.services.get(name);
+            let key = member.map_or_else(|| self.name_of(name), |member| member.key.as_str());
+            let labels = &mut specs.entry(key.to_owned()).or_default().labels;
+            labels.retain(|label, _| !label.starts_with(FLAG));
+            labels.extend(flags.clone());
+        }
+        specs
+    }
+
     /// Gives each service the value of `--FLAG`: the `given` one, or else the one that it is
     /// `deployed` with. A new service gets that of the others.
     pub fn remember(

@@ -7,6 +7,7 @@ pub(crate) mod history;
 mod record;
 mod restored;
 mod rollback;
+mod settings;
 mod steps;
 mod teardown;
 
@@ -284,6 +285,7 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     if tried.verb != Verb::Run && !tried.steps.iter().all(|step| is_one_off(&step.name)) {
         stack.version += 1;
     }
+    settings::accept(&mut stack.record, &submission.request, &submission.services);
     tx.put(stack);
     if tried.verb != Verb::Run {
         history::review(tx, &submission.stack, history::Monitoring::CutShort);
@@ -341,6 +343,7 @@ fn make_way(tx: &mut Tx<'_>, submission: &Submission, new: &Plan) -> Result<(), 
 /// Takes up a command for single objects, as from `docker service` or orchctl 0.5.0.
 pub(super) fn follow_command(tx: &mut Tx<'_>, before: &State) {
     record_changes(tx, before);
+    settings::follow_labels(tx, before);
     let after = State::clone(tx);
     for known in after.unfinished_plans() {
         let mut stored = StackPlan::clone(known);

@@ -67,6 +67,7 @@ pub(super) fn record_changes(tx: &mut Tx<'_>, before: &State) {
             write_mounts_config(tx, &earlier, labels);
         }
         stack.record.take_up(&objects(tx, &name, &stack.record));
+        stack.record.forget_settings(&removed);
         let specs = |state| {
             let specs = State::stack_services(state, &name).map(|service| &service.spec);
             specs.filter(|spec| !spec.labels.contains_key(ONE_OFF))

@@ -7,6 +7,7 @@ mod history;
 mod migration;
 mod overlaps;
 mod sequences;
+mod settings;
 mod stopped;
 mod teardown;
 mod world;

@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 
 use anyhow::Result;
 use jiff::Timestamp;
+use orch_api_types::ServiceSpec;
 use orch_content::Digest;
 use orch_stack::branch::BranchRequest;
 
@@ -103,9 +104,10 @@ impl<'a> Survey<'a> {
         let existing_volumes = deployed.volumes.len();
         let branch =
             branch::prepare(&cluster.client, args, &stored, project, &mut deployed).await?;
-        project.set_protection_flags(&args.protection, &deployed.services, &deployed.flags);
+        let flagged = project.with_stored_flags(&deployed.services, &stored.record);
+        project.set_protection_flags(&args.protection, &flagged, &deployed.flags);
         problems.extend(deployed.missing_volumes(project));
-        adapt_to_cluster(cluster, project, args, &stored, &deployed).await?;
+        adapt_to_cluster(cluster, project, args, &stored, &flagged).await?;
         let orphans = Orphans::find(tool, project, &deployed, orphan_handling(args, purpose))?;
         if problems.note(files::nest(project, &deployed)).is_some() {
             // Neither `restart` nor `run -v` takes a mount away.
@@ -430,7 +432,7 @@ async fn adapt_to_cluster(
     project: &mut Project,
     args: &ComposeUp,
     stored: &StoredProject,
-    deployed: &Deployed,
+    flagged: &BTreeMap<String, ServiceSpec>,
 ) -> Result<()> {
     if stored.level < 6 {
         project.leave_out_cpu_shares();
@@ -441,7 +443,7 @@ async fn adapt_to_cluster(
         project.choose_ports(&Vec::from_iter(specs));
     }
     let (sleep_after, ports) = (args.sleep_after.as_deref(), args.ports.as_deref());
-    project.set_branch_flags(sleep_after, ports, &deployed.services);
+    project.set_branch_flags(sleep_after, ports, flagged);
     Ok(())
 }
 

@@ -1,6 +1,8 @@
 //! `--sleep-after` and `--ports`.
 
 use orch_common::labels::sleep::{AFTER, DEPENDS_ON};
+use orch_stack::labels::FLAG;
+use orch_stack::record::Record;
 
 use super::*;
 
@@ -40,6 +42,29 @@ fn flags_stay_until_a_flag_removes_them() {
         up(Some("file"), Some("file"), &off),
         up(None, None, &Specs::new())
     );
+}
+
+#[test]
+fn stored_flags_reach_the_services_that_a_failed_command_has_not() {
+    let (plain, wanted) = (
+        up(None, None, &Specs::new()),
+        up(Some("20m"), Some("auto"), &Specs::new()),
+    );
+    let project = project(&json!({"web": {}, "my.db": {}}), &json!({})).unwrap();
+    for (deployed, accepted) in [
+        (&plain, &wanted),
+        (&wanted, &plain),
+        (&Specs::new(), &wanted),
+    ] {
+        let mut record = Record::default();
+        for (key, spec) in accepted {
+            let mut flags = spec.labels.clone();
+            flags.retain(|label, _| label.starts_with(FLAG));
+            record.settings.insert(project.cluster_name(key), flags);
+        }
+        let flagged = project.with_stored_flags(deployed, &record);
+        assert_eq!(&up(None, None, &flagged), accepted);
+    }
 }
 
 #[test]
