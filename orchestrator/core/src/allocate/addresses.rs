@@ -40,6 +40,22 @@ pub enum AddressError {
     },
 }
 
+impl AddressError {
+    /// The message, with a cause that the tasks of the network do not show.
+    pub(crate) fn explain(&self, state: &State, network: &NetworkId) -> String {
+        let mut services = state.services_in(Some(network));
+        if matches!(self, Self::Exhausted { .. })
+            && services.any(|service| service.spec.sleep_group().is_some())
+        {
+            return format!(
+                "{self}. Sleeping stacks keep their addresses: remove some, or use a network with \
+                 a larger subnet"
+            );
+        }
+        self.to_string()
+    }
+}
+
 impl From<AddressError> for ControlError {
     fn from(error: AddressError) -> Self {
         match error {
@@ -50,7 +66,8 @@ impl From<AddressError> for ControlError {
     }
 }
 
-/// The addresses that are taken: by gateways, by services, and by tasks that have not ended.
+/// The addresses that are taken: by gateways, by services, and by tasks that have not ended or
+/// that sleep.
 #[derive(Debug)]
 pub struct AddressBook {
     taken: TakenAddresses,

@@ -129,7 +129,7 @@ fn take_vips(
             }
             let address = book
                 .take_next(Arc::make_mut(&mut network), family)
-                .map_err(|e| e.to_string())?;
+                .map_err(|error| error.explain(tx, id))?;
             tx.put(Object::Network(Arc::clone(&network)));
             Arc::make_mut(&mut service).endpoint.vips.push(VirtualIp {
                 network: id.clone(),

@@ -1,7 +1,10 @@
 //! Addresses of tasks: `New` becomes `Pending`, or stays `New` with the reason.
 
+use std::net::IpAddr;
+
 use super::endpoints::Refusals;
 use super::{AddressBook, fixed};
+use crate::ids::NetworkId;
 use crate::objects::Cause;
 use crate::objects::task::NetworkAttachment;
 use crate::objects::task::TaskStatus;
@@ -70,23 +73,44 @@ fn attachments(
     if tx.networks_of(&service.spec).is_empty() && service.spec.needs_network() {
         return Err("there is no ingress network to attach the task to".to_owned());
     }
+    // They are freed only for this task, so that no other one can take them in between.
+    let keeper = tx.address_keeper(task).cloned();
+    let ended = keeper.iter().filter(|keeper| !keeper.holds_addresses());
+    let kept = Vec::from_iter(ended.flat_map(|keeper| addresses(&keeper.attachments)));
+    for (network, address) in &kept {
+        book.release(network, *address);
+    }
     let mut given = Vec::new();
     match take_each(tx, service, task, book, &mut given) {
         Ok(networks) => {
             for network in networks {
                 tx.put(network);
             }
+            if let Some(keeper) = &keeper {
+                tx.put(Task {
+                    keeps_addresses: false,
+                    ..Task::clone(keeper)
+                });
+            }
             Ok(given)
         }
         Err(reason) => {
-            for attachment in &given {
-                for address in &attachment.addresses {
-                    book.release(&attachment.network, address.addr());
-                }
+            for (network, address) in addresses(&given) {
+                book.release(network, address);
+            }
+            for (network, address) in kept {
+                book.mark(network, address);
             }
             Err(reason)
         }
     }
+}
+
+fn addresses(attachments: &[NetworkAttachment]) -> impl Iterator<Item = (&NetworkId, IpAddr)> {
+    attachments.iter().flat_map(|attachment| {
+        let addresses = attachment.addresses.iter();
+        addresses.map(|address| (&attachment.network, address.addr()))
+    })
 }
 
 fn take_each(
@@ -105,7 +129,7 @@ fn take_each(
         let fixed = fixed::of_task(tx, service, task, &network)?;
         let addresses = book
             .take_each(&mut network, &fixed)
-            .map_err(|e| e.to_string())?;
+            .map_err(|error| error.explain(tx, id))?;
         given.push(NetworkAttachment {
             network: id.clone(),
             addresses,

@@ -63,7 +63,11 @@ pub fn attach(
     let mut book = AddressBook::of(tx);
     let address = match request.address {
         Some(wanted) => book.take(&network, wanted)?,
-        None => book.take_next(&mut network, request.family)?,
+        None => book
+            .take_next(&mut network, request.family)
+            .map_err(|error| {
+                ControlError::ResourceExhausted(error.explain(tx, &request.network))
+            })?,
     };
     tx.put(network);
     let owner = TaskOwner::Attachment {

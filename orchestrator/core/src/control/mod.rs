@@ -18,6 +18,7 @@ mod command;
 mod confinement;
 mod container;
 mod encryption;
+mod estimate;
 mod features;
 mod file;
 mod find;

@@ -66,6 +66,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
     validate::schedule(&spec)?;
     let runs = cron::schedule_of(tx, &spec).map(|_| Runs::from(tx.now()));
     let job = (spec.mode.is_job() && runs.is_none()).then(|| JobRun::begin(tx.now()));
+    let estimate = super::estimate::memory(tx, &spec);
     tx.put(Service {
         id: id.clone(),
         meta: Meta::default(),
@@ -81,6 +82,9 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
         trial: None,
         deployer: None,
     });
+    if estimate.is_some() {
+        tx.update_stats(&id, |stats| stats.estimated_memory = estimate);
+    }
     Ok(id)
 }
 

@@ -23,6 +23,8 @@ struct Window {
     /// The newest version of the spec that has run.
     version: u64,
     bytes: u64,
+    /// Whether a task was measured after its start, so that the service needs no estimate.
+    is_proven: bool,
     /// On the steady clock.
     until: Timestamp,
 }
@@ -50,6 +52,7 @@ impl Peaks {
             let begin = |length: Duration| Window {
                 version,
                 bytes,
+                is_proven: false,
                 until: now + length,
             };
             let window = self.0.entry(service.clone()).or_insert(begin(WINDOW));
@@ -58,6 +61,7 @@ impl Peaks {
             } else if version == window.version {
                 window.bytes = window.bytes.max(bytes);
             }
+            window.is_proven |= task.runs_once || is_warm(task, report);
         }
     }
 
@@ -73,10 +77,15 @@ impl Peaks {
                 tx.update_stats(id, |stats| stats.peak_memory = Some(peak));
                 writes += 1;
             }
+            let estimate = tx.stats_of(id).and_then(|stats| stats.estimated_memory);
+            if window.is_proven && estimate.is_some() {
+                tx.update_stats(id, |stats| stats.estimated_memory = None);
+                writes += 1;
+            }
             if is_over {
                 (window.bytes, window.until) = (0, now + WINDOW);
             }
-            if writes == MOST_WRITES {
+            if writes >= MOST_WRITES {
                 return;
             }
         }

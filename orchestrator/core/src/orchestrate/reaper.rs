@@ -83,6 +83,7 @@ fn surplus(state: &State, slot: &Slot) -> Vec<TaskId> {
     ended
         .filter(|t| last_writer.is_none_or(|writer| writer.id != t.id))
         .filter(|t| failure.is_none_or(|failure| failure.id != t.id))
+        .filter(|t| !t.keeps_addresses)
         .filter(|t| newest.slept_beside.as_ref() != Some(&t.id))
         .enumerate()
         .filter(|(index, t)| *index < excess || is_redundant(t))

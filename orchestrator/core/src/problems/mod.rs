@@ -3,6 +3,7 @@
 //! Problems are a function of the state, the nodes' samples and the time. Deployments, drains and
 //! canaries that go as planned have none.
 
+mod capacity;
 mod clients;
 mod cluster;
 mod primary;
@@ -104,6 +105,8 @@ pub fn all(state: &State, reports: &Reports, now: Timestamp) -> Vec<Problem> {
             .filter_map(|stack| updates::of_stack(state, &stack.name, now)),
     );
     all.extend(state.nodes().flat_map(|node| of_node(node, reports)));
+    all.extend(capacity::of_memory(state, now));
+    all.extend(capacity::of_addresses(state));
     all.extend(cluster::of_networking(state));
     all.extend(cluster::of_plain_networks(state));
     all.extend(cluster::of_managers(state));

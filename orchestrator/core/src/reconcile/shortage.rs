@@ -103,6 +103,13 @@ pub(super) fn changed(before: &State, state: &State) -> BTreeSet<Shortage> {
             let vips = versions().flat_map(|service| &service.endpoint.vips);
             changed.extend(vips.map(|vip| Shortage::Addresses(vip.network.clone())));
         }
+        // The reason for a full network says whether sleeping stacks have a part in that.
+        if versions().any(|service| service.spec.sleep_group().is_some())
+            && !change.is_alike(|a, b| a.spec == b.spec)
+        {
+            let networks = versions().flat_map(|service| service.spec.networks());
+            changed.extend(networks.map(|network| Shortage::Addresses(network.target.clone())));
+        }
         if ports(old) != ports(new) {
             changed.insert(Shortage::PublishedPorts);
             changed.extend(versions().flat_map(|service| host_ports(service)));
@@ -177,7 +184,7 @@ fn ports(service: Option<&Arc<Service>>) -> [&[PortConfig]; 2] {
 
 /// The addresses that a task keeps from others.
 fn addresses(task: Option<&Arc<Task>>) -> &[NetworkAttachment] {
-    let holding = task.filter(|task| task.holds_addresses());
+    let holding = task.filter(|task| task.takes_addresses());
     holding.map_or(&[], |task| &task.attachments)
 }
 

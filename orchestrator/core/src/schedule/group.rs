@@ -10,7 +10,7 @@ use super::rank::{Rank, Ranking};
 use super::request::Request;
 use super::spread::Spread;
 use super::tracked::{self, Destination};
-use super::{filter, volumes};
+use super::{admission, filter, volumes};
 use crate::alarm::Alarm;
 use crate::ids::{NodeId, ServiceId};
 use crate::objects::task::TaskStatus;
@@ -298,11 +298,19 @@ impl Group {
         fitting.map(|info| self.assign(tx, task, info)).is_some()
     }
 
+    /// Gives a task its node, unless it must wait for memory there.
     fn assign(&self, tx: &mut Tx<'_>, task: &Task, info: &mut NodeInfo) {
+        let old = self.history.predecessor(&self.usage, task);
+        if !info.memory.admits(self.request.demand)
+            && !old.as_ref().is_some_and(|old| old.stops_first)
+            && admission::is_needed(tx, task)
+        {
+            return admission::hold(tx, task, &info.node.id);
+        }
         let (node, claimed) = info.add(&self.request);
         Binding::of(tx, task).settle_on(tx, &info.node);
-        let old = self.history.predecessor(&self.usage, task);
         let mut task = Task::clone(task);
+        task.awaits_memory_on = None;
         task.replaces_in_place = tx.level() >= Level::FOURTH
             && old.is_some_and(|old| old.stops_first && old.node == node);
         if task.replaces_in_place {

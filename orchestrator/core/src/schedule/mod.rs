@@ -4,6 +4,7 @@
 //! only the one that got a task. A task that fits nowhere stays pending with the reason on it, and
 //! is tried again when nodes change, or the resources and host ports that it needs.
 
+mod admission;
 mod affinity;
 mod balance;
 mod constraint;
@@ -111,7 +112,9 @@ pub fn run(tx: &mut Tx<'_>, scope: &Scope) -> Vec<Wait> {
 fn pending(tx: &Tx<'_>, scope: &Scope) -> Vec<Vec<Arc<Task>>> {
     let mut groups = BTreeMap::<(bool, &ServiceId, u64), Vec<&Arc<Task>>>::new();
     for task in scope.tasks(tx) {
-        let waits = task.status.state == TaskState::Pending && task.is_wanted();
+        let waits = task.status.state == TaskState::Pending
+            && task.is_wanted()
+            && !admission::is_held(tx, task);
         if let Some(service) = task.service().filter(|_| waits) {
             let key = (task.node.is_none(), service, task.spec_version);
             groups.entry(key).or_default().push(task);

@@ -12,15 +12,16 @@ use crate::objects::repository::Location;
 use crate::objects::schedule::is_add_on;
 use crate::objects::token::{owner_of_file, stack_of};
 use crate::objects::{
-    Artifact, ClaimKey, FileKind, Network, Operation, Service, StoredFile, Task, Volume,
+    Artifact, ClaimKey, FileKind, Network, Operation, Service, SlotId, StoredFile, Task, Volume,
     VolumeClaim,
 };
 use crate::planted::{self, Fault};
+use crate::task_state::DesiredState;
 
 /// How many objects have an address.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Holders {
-    /// Gateways, auxiliary hosts, services, and tasks that have not ended.
+    /// Gateways, auxiliary hosts, services, and tasks that have not ended or that sleep.
     pub all: u32,
     /// The tasks among them that are wanted.
     pub wanted_tasks: u32,
@@ -72,6 +73,8 @@ pub(super) struct Index {
     /// The services by the node label whose value their clients prefer.
     pub locality_labels: Pairs<String, ServiceId>,
     pub addresses: TakenAddresses,
+    /// The tasks that keep the addresses of sleeping slots.
+    pub keepers: Pairs<(ServiceId, SlotId), TaskId>,
     /// The ingress network. Only a transaction that replaces it may have two for a moment.
     pub ingress: OrdSet<NetworkId>,
     /// The services by the networks that they name. `None` stands for those that name none.
@@ -161,6 +164,11 @@ impl Index {
         follow(&mut self.notable, change, |task| {
             let claims = task.occupies_node() && !task.claimed.0.is_empty();
             (claims || task.has_lacked_space()).then(|| task.id.clone())
+        });
+        follow(&mut self.keepers, change, |task| {
+            let keeps = task.keeps_addresses && task.desired != DesiredState::Remove;
+            let slot = task.service().zip(task.slot()).filter(|_| keeps);
+            slot.map(|(service, slot)| ((service.clone(), slot.clone()), task.id.clone()))
         });
         let is_moved = follow(&mut self.attached, change, |task| {
             let attachments = task.attachments.iter();
@@ -426,7 +434,7 @@ type Held = (NetworkId, IpAddr, bool);
 
 fn held_by_task(task: &Task) -> Vec<Held> {
     let is_reused = planted::is(Fault::ReuseAddress) && !task.is_wanted();
-    if !task.holds_addresses() || is_reused {
+    if !task.takes_addresses() || is_reused {
         return Vec::new();
     }
     let attachments = task.attachments.iter();

@@ -133,6 +133,12 @@ impl State {
             .flat_map(|group| self.sleepers(group))
     }
 
+    /// The task that has kept addresses for this one while their slot slept.
+    pub(crate) fn address_keeper(&self, task: &Task) -> Option<&Arc<Task>> {
+        let slot = (task.service()?.clone(), task.slot()?.clone());
+        self.task(index::of(&self.index.keepers, slot, TaskId::LOWEST).next()?)
+    }
+
     /// The name of each sleeping service's group.
     pub(crate) fn sleeper_groups(&self) -> impl Iterator<Item = &String> {
         self.index.sleepers.iter().map(|(group, _)| group)

@@ -31,6 +31,11 @@ impl State {
             .get(&service.spec.name)
     }
 
+    /// Whether a command for the stack is in progress.
+    pub fn has_plan(&self, stack: &str) -> bool {
+        self.unfinished_plans().any(|stored| stored.stack == stack)
+    }
+
     /// The service with exactly this name, if it belongs to the stack.
     pub fn stack_service(&self, stack: &str, name: &str) -> Option<&Arc<Service>> {
         self.service_by_name(name).filter(|service| {

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::NodeId;
 use crate::objects::Meta;
 use crate::time::Timestamp;
 
 /// How long a group may wait in the queue, and how long it may then take to wake.
 pub const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a [`Shortage`] counts.
+const SHORTAGE_NOTICE: Duration = Duration::from_mins(30);
 
 /// The state of a stack's services with `orch.sleep.after`, or of one such service outside of
 /// stacks. It is not in their specs, so that versions and rollback targets stay. Level 5.
@@ -32,6 +35,28 @@ pub struct SleepGroup {
     /// When it began to wake, while clients wait for ports that do not listen yet. Level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub woke_at: Option<Timestamp>,
+    /// The last times that memory was short for it, the oldest first. An older leader loses them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shortages: Vec<Shortage>,
+}
+
+/// A lack of memory that the users of a group have probably noticed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shortage {
+    /// When it happened.
+    pub at: Timestamp,
+    /// The full node.
+    pub node: NodeId,
+    /// Whether the group had to fall asleep soon after a client. Otherwise it could not start.
+    pub is_eviction: bool,
+}
+
+impl SleepGroup {
+    /// Its shortages of the last half hour.
+    pub fn recent_shortages(&self, now: Timestamp) -> impl Iterator<Item = &Shortage> {
+        let all = self.shortages.iter();
+        all.filter(move |shortage| now.since(shortage.at) < SHORTAGE_NOTICE)
+    }
 }
 
 /// Who uses a group from outside.

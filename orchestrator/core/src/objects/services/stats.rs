@@ -18,6 +18,9 @@ pub struct ServiceStats {
     pub meta: Meta,
     /// The most bytes of memory that one task has used recently, rounded up.
     pub peak_memory: Option<u64>,
+    /// The peak of the same service in other stacks, until one of its own tasks has warmed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub estimated_memory: Option<u64>,
     /// Tasks that have ended by themselves, and were replaced.
     pub restarts: u64,
     /// Tasks that the kernel's OOM killer has ended.
@@ -36,11 +39,17 @@ impl ServiceStats {
             id,
             meta: Meta::default(),
             peak_memory: None,
+            estimated_memory: None,
             restarts: 0,
             oom_kills: 0,
             last_success: None,
             crashes: None,
         }
+    }
+
+    /// The bytes that a new task is expected to use. A first sample is often far below the peak.
+    pub fn expected_memory(&self) -> Option<u64> {
+        self.peak_memory.max(self.estimated_memory)
     }
 }
 

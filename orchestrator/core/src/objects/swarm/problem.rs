@@ -29,6 +29,8 @@ pub enum Kind {
     NodeUnfit,
     NodeDiskFull,
     NodeDiskFilling,
+    MemoryShortage,
+    NetworkFilling,
     CertificateNotRenewed,
     EncryptionFault,
     LoopFailing,
@@ -66,6 +68,7 @@ pub enum Subject {
     Service,
     Stack,
     Node,
+    Network,
     Volume,
     SwarmBackup,
     FloatingIp,
@@ -99,8 +102,8 @@ impl Kind {
     fn describe(self) -> (Subject, Severity, &'static str) {
         use Severity::{Critical, Warning};
         use Subject::{
-            Certificate, Cluster, FloatingIp, Node, Receiver, Route, Service, Stack, SwarmBackup,
-            Token, Volume,
+            Certificate, Cluster, FloatingIp, Network, Node, Receiver, Route, Service, Stack,
+            SwarmBackup, Token, Volume,
         };
         match self {
             Self::ServiceDown => (Service, Critical, "is down"),
@@ -122,6 +125,8 @@ impl Kind {
             Self::NodeUnfit => (Node, Warning, "cannot run tasks"),
             Self::NodeDiskFull => (Node, Critical, "has a full disk"),
             Self::NodeDiskFilling => (Node, Warning, "is low on disk space"),
+            Self::MemoryShortage => (Node, Warning, "lacks memory for the stacks in use"),
+            Self::NetworkFilling => (Network, Warning, "is running out of addresses"),
             Self::CertificateNotRenewed => (Node, Warning, "cannot renew its certificate"),
             Self::EncryptionFault => (Node, Warning, "has an encryption fault"),
             Self::LoopFailing => (Node, Warning, "has an internal error"),
@@ -159,6 +164,8 @@ impl Kind {
             Self::LoopFailing
                 | Self::PlainNetworks
                 | Self::TooFewManagers
+                | Self::MemoryShortage
+                | Self::NetworkFilling
                 | Self::BackupPassedOver
                 | Self::VerificationFailed
                 | Self::PortRefusing
@@ -201,6 +208,7 @@ impl Kind {
             Subject::Service => "Service",
             Subject::Stack => "Stack",
             Subject::Node => "Node",
+            Subject::Network => "Network",
             Subject::Volume => "Volume",
             Subject::SwarmBackup => "The backup of the",
             Subject::FloatingIp => "Floating IP",
@@ -238,6 +246,8 @@ impl ProblemKey {
             Subject::Service => format!("orchctl why {object}"),
             Subject::Stack => format!("orchctl stack history {object}"),
             Subject::Node if self.kind == Kind::LoopFailing => "orchctl doctor".to_owned(),
+            Subject::Node if self.kind == Kind::MemoryShortage => "orchctl stack ls".to_owned(),
+            Subject::Network => format!("orchctl network inspect {object}"),
             Subject::Cluster if self.kind == Kind::PlainNetworks => "orchctl network ls".to_owned(),
             Subject::Node | Subject::Cluster => "orchctl node ls".to_owned(),
             Subject::Volume => format!("orchctl volume inspect {object}"),

@@ -3,7 +3,7 @@
 use orch_common::Cause;
 
 use crate::objects::Task;
-use crate::task_state::TaskState;
+use crate::task_state::{DesiredState, TaskState};
 
 impl Task {
     /// Whether its health check has failed.
@@ -39,6 +39,18 @@ impl Task {
     /// Whether it has a node and has not ended, so that its reservations count there.
     pub fn occupies_node(&self) -> bool {
         (TaskState::Assigned..=TaskState::Running).contains(&self.status.state)
+    }
+
+    /// Whether nothing else may get its addresses: they are in use, or its slot sleeps.
+    pub fn takes_addresses(&self) -> bool {
+        self.holds_addresses() || (self.keeps_addresses && self.desired != DesiredState::Remove)
+    }
+
+    /// Whether it gets a node only when the queue of sleep groups has made room for it.
+    pub fn awaits_memory(&self) -> bool {
+        self.awaits_memory_on.is_some()
+            && self.is_wanted()
+            && self.status.state == TaskState::Pending
     }
 
     /// Whether it has failed or was rejected.

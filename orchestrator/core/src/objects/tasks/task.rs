@@ -96,6 +96,13 @@ pub struct Task {
     /// The older task that still served in its slot at that time. Level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slept_beside: Option<TaskId>,
+    /// Whether its addresses stay taken after its end, until its slot wakes. Level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_addresses: bool,
+    /// The node that the scheduler would choose if that had memory for it. An older leader places
+    /// it anyway. Level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaits_memory_on: Option<NodeId>,
     /// Whether it and its container stay while its service is stopped. An older orchd deletes both.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kept: bool,
@@ -168,6 +175,8 @@ impl Task {
             replaces_in_place: false,
             has_slept: false,
             slept_beside: None,
+            keeps_addresses: false,
+            awaits_memory_on: None,
             is_kept: false,
             later_primaries: 0,
             drain_wait: None,

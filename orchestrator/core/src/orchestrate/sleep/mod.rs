@@ -10,6 +10,7 @@ pub(super) mod version;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
 pub use obstacle::sleep_obstacle;
 use orch_stack::graph::Condition;
 pub(super) use order::awaits_dependencies;
@@ -19,7 +20,7 @@ use super::slots::{Slot, Slots, should_restart};
 use super::wish::{Request, Successor, Wish};
 use crate::alarm::Alarm;
 use crate::objects::sleep::WAKE_TIMEOUT;
-use crate::objects::{Reason, Service, SleepPhase, SlotId, Task};
+use crate::objects::{Level, Reason, Service, SleepPhase, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::task_state::DesiredState;
 use crate::time::Timestamp;
@@ -70,6 +71,31 @@ fn mark(tx: &mut Tx<'_>, service: &Service, slot: &mut Slot) {
         (task.id == last.id).then(|| Task {
             has_slept: true,
             slept_beside: slept_beside.clone(),
+            ..task.clone()
+        })
+    });
+    keep_addresses(tx, slot);
+}
+
+/// Lets one task of a slot keep its addresses for the successor, unless others have them by now.
+fn keep_addresses(tx: &mut Tx<'_>, slot: &mut Slot) {
+    if tx.level() < Level::SIXTH || slot.history().any(|task| task.keeps_addresses) {
+        return;
+    }
+    let are_free = |task: &Task| {
+        task.attachments.iter().all(|attachment| {
+            let key = |address: &IpNet| (attachment.network.clone(), address.addr());
+            let mut addresses = attachment.addresses.iter();
+            addresses.all(|address| !tx.taken_addresses().contains_key(&key(address)))
+        })
+    };
+    let keeper = slot
+        .history()
+        .rfind(|task| !task.attachments.is_empty() && (task.holds_addresses() || are_free(task)));
+    let keeper = keeper.map(|task| task.id.clone());
+    slot.change(tx, |_, task| {
+        (keeper.as_ref() == Some(&task.id)).then(|| Task {
+            keeps_addresses: true,
             ..task.clone()
         })
     });

@@ -4,7 +4,7 @@ use orch_stack::graph::Condition;
 use orch_stack::readiness::{Baseline, Goal, Readiness, WaitKind, judge};
 
 use super::is_needed_as;
-use crate::objects::{Check, Level, Service, Task};
+use crate::objects::{Cause, Check, Level, Service, Task};
 use crate::orchestrate::{cron, service_view};
 use crate::store::State;
 use crate::task_state::{DesiredState, TaskState};
@@ -14,7 +14,9 @@ pub fn sleep_obstacle(state: &State, group: &str) -> Option<String> {
     state.sleepers(group).find_map(|service| {
         let mut tasks = state.tasks_of(Some(&service.id));
         // An older leader would wake all slots with the spec that has failed.
-        let work = if service.is_updating()
+        let work = if awaits_memory(state, service, group) {
+            "waits for memory"
+        } else if service.is_updating()
             && (state.level() < Level::SIXTH || is_advancing(state, service))
         {
             "has an update that is not complete"
@@ -26,6 +28,14 @@ pub fn sleep_obstacle(state: &State, group: &str) -> Option<String> {
             return None;
         };
         Some(format!("service {} {work}", service.spec.name))
+    })
+}
+
+/// Once there is no room and no command waits for it, the stack sleeps like any broken one.
+fn awaits_memory(state: &State, service: &Service, group: &str) -> bool {
+    state.tasks_of(Some(&service.id)).any(|task| {
+        task.awaits_memory()
+            && (task.status.cause != Some(Cause::Unschedulable) || state.has_plan(group))
     })
 }
 
@@ -54,10 +64,14 @@ fn is_advancing(state: &State, service: &Service) -> bool {
 }
 
 fn is_running_job(state: &State, service: &Service) -> bool {
-    if service.runs_once() {
-        return cron::still_works(state, service);
-    }
     let mut tasks = state.tasks_of(Some(&service.id));
+    if service.runs_once() {
+        let is_held = tasks.any(|task| task.awaits_memory())
+            && !state
+                .tasks_of(Some(&service.id))
+                .any(|task| task.occupies_node());
+        return cron::still_works(state, service) && !is_held;
+    }
     is_needed_as(state, service, Condition::Completed)
         && tasks.any(|task| task.is_active() && !follows_failure(state, task))
 }

@@ -33,7 +33,7 @@ impl Demand {
     pub fn of_new(state: &State, service: &ServiceId, spec: &TaskSpec) -> Self {
         let reserved = capped(spec.resources.reservations.memory_bytes);
         let limit = Some(capped(spec.resources.limits.memory_bytes)).filter(|limit| *limit > 0);
-        let peak = state.stats_of(service).and_then(|of| of.peak_memory);
+        let peak = state.stats_of(service).and_then(|of| of.expected_memory());
         let peak = peak.map(|peak| capped(peak).min(limit.unwrap_or(i64::MAX)));
         let limit = limit.filter(|_| peak.is_none());
         Self {

@@ -47,7 +47,21 @@ impl NodeMemory {
 
     /// [`Self::free`], if new tasks without a peak used their limits or a guessed amount.
     pub(crate) fn likely_free(&self) -> i64 {
-        self.free() - self.demand.possible - self.demand.unknown * GUESS.min(self.total / 10)
+        self.free() - self.demand.possible - self.demand.unknown * self.guess()
+    }
+
+    /// Whether another task fits well, even if those without a peak use a guessed amount. Only
+    /// samples replace a guess, so a node without them makes none.
+    pub(crate) fn admits(&self, mut task: Demand) -> bool {
+        if self.is_measured {
+            let all = self.demand + task;
+            task.expected += all.unknown * self.guess() + all.possible.min(self.guess());
+        }
+        self.fit(task) == Fit::Good
+    }
+
+    fn guess(&self) -> i64 {
+        GUESS.min(self.total / 10)
     }
 
     /// Whether it is about to run out of memory.

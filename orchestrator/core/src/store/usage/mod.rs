@@ -131,7 +131,7 @@ impl Usage {
     /// Continues with another state, in time proportional to the differences.
     pub fn follow(&mut self, state: &State) {
         let before = std::mem::replace(&mut self.state, state.clone());
-        let peak = |stats: Option<&Arc<ServiceStats>>| stats.and_then(|of| of.peak_memory);
+        let peak = |stats: Option<&Arc<ServiceStats>>| stats.and_then(|of| of.expected_memory());
         let changed = state.changed_stats(&before);
         let changed = changed.filter(|change| peak(change.old) != peak(change.new));
         let resized: BTreeSet<&ServiceId> = changed.filter_map(|of| Some(&of.any()?.id)).collect();

@@ -1,0 +1,40 @@
+//! Keeps new tasks of stacks that can sleep off a full node, until their queue has made room.
+
+use crate::ids::NodeId;
+use crate::objects::task::TaskStatus;
+use crate::objects::{Level, Reason, Task};
+use crate::store::{State, Tx};
+use crate::task_state::TaskState;
+
+/// Whether a task starts only where there is memory for it. The queue has admitted those that wake,
+/// and a replacement after a failure must not wait for other stacks.
+pub(super) fn is_needed(state: &State, task: &Task) -> bool {
+    let reason = task.replaces.as_ref().map(|old| old.reason);
+    let is_deployed = matches!(
+        reason,
+        None | Some(Reason::Command | Reason::Update | Reason::Canary)
+    );
+    is_deployed
+        && task.takeover.is_none()
+        && can_sleep(state, task)
+        && state.level() >= Level::SIXTH
+}
+
+/// Leaves a task pending. That is stored, so that a sample alone changes nothing.
+pub(super) fn hold(tx: &mut Tx<'_>, task: &Task, node: &NodeId) {
+    tx.put(Task {
+        awaits_memory_on: Some(node.clone()),
+        status: TaskStatus::new(TaskState::Pending, tx.now(), "waiting for memory"),
+        ..task.clone()
+    });
+}
+
+/// Whether the scheduler must leave a task alone.
+pub(super) fn is_held(state: &State, task: &Task) -> bool {
+    task.awaits_memory() && can_sleep(state, task)
+}
+
+fn can_sleep(state: &State, task: &Task) -> bool {
+    let service = task.service().and_then(|id| state.service(id));
+    service.is_some_and(|service| service.spec.sleep_group().is_some())
+}
