@@ -17,6 +17,10 @@ pub struct Sleep {
     /// The time without outside connections after which it falls asleep.
     pub after_seconds: u64,
     pub last_client: Option<String>,
+    /// If that is a node's address: the node, and the stack's own services on it.
+    pub last_client_origin: Option<String>,
+    /// How often in the last 30 minutes it had to make room soon after a client.
+    pub evictions: u64,
     /// Why its last attempt to wake or to fall asleep waits or has failed.
     pub setback: Option<String>,
     /// The work that keeps it awake even without clients.

@@ -104,6 +104,7 @@ fn objects(state: &State, command: &Command) -> Vec<String> {
         }
         Command::RemoveImage(name)
         | Command::Sleep(name)
+        | Command::ForceSleep(name)
         | Command::Wake(name)
         | Command::Volume(VolumeCommand::Remove(name)) => Some(name.clone()),
         Command::UpdateNode { id, .. } | Command::RemoveNode { id, .. } => node(id),

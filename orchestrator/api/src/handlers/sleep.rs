@@ -9,7 +9,7 @@ use orch_core::health::{Health, is_on_lost_node};
 use orch_core::objects::SleepPhase;
 use orch_core::objects::token::Scope;
 use orch_core::orchestrate::sleep_obstacle;
-use orch_core::sleep::{idle_timeout, needed_memory, unready_service};
+use orch_core::sleep::{client_origin, idle_timeout, needed_memory, unready_service};
 use orch_core::store::State as Store;
 use orchd_cluster::manager::now;
 
@@ -48,8 +48,18 @@ async fn list(
     Ok(Json(shown.collect()))
 }
 
-async fn sleep(State(api): State<Api>, caller: Caller, Path(name): Path) -> Result<(), ApiError> {
-    caller.run(&api.manager()?, Command::Sleep(name)).await?;
+async fn sleep(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(name): Path,
+    params: Params,
+) -> Result<(), ApiError> {
+    let command = if params.truth("force")? {
+        Command::ForceSleep(name)
+    } else {
+        Command::Sleep(name)
+    };
+    caller.run(&api.manager()?, command).await?;
     Ok(())
 }
 
@@ -72,6 +82,9 @@ pub fn show(state: &Store, scope: &Scope, name: &str) -> Option<orch::Sleep> {
     let tasks = state
         .sleeper_tasks(name)
         .filter(|task| task.occupies_node() && !task.runs_once && !is_on_lost_node(state, task));
+    let evictions = group
+        .recent_shortages(now())
+        .filter(|shortage| shortage.is_eviction);
     Some(orch::Sleep {
         name: name.to_owned(),
         services: members().map(|service| service.spec.name.clone()).collect(),
@@ -87,6 +100,10 @@ pub fn show(state: &Store, scope: &Scope, name: &str) -> Option<orch::Sleep> {
         seconds: now().since(group.since).as_secs(),
         after_seconds: idle_timeout(state, name)?.as_secs(),
         last_client: group.client.map(|client| client.to_string()),
+        last_client_origin: group
+            .client
+            .and_then(|client| client_origin(state, name, client)),
+        evictions: evictions.count() as u64,
         setback: group.setback.clone(),
         obstacle: if group.phase == SleepPhase::Awake {
             sleep_obstacle(state, name)

@@ -22,7 +22,7 @@ use crate::consensus::Group;
 use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
 use crate::objects::{
     ClusterSpec, FileKind, FileSpec, Labels, NetworkSpec, NodeSpec, RegistryCredentials,
-    ServiceSpec,
+    ServiceSpec, SleepPhase,
 };
 use crate::store::{State, Tx};
 
@@ -55,6 +55,8 @@ pub enum Command {
     StartService(ServiceId),
     /// Lets the sleep group with this name fall asleep.
     Sleep(String),
+    /// The same, even if that cuts off its clients. Level 6.
+    ForceSleep(String),
     /// Wakes it.
     Wake(String),
     /// A plan for a Compose project.
@@ -200,7 +202,8 @@ fn apply(
 ) -> Result<Option<String>, ControlError> {
     match command {
         Command::Stack(command) => return stack::run(tx, command),
-        Command::Sleep(group) => sleep::sleep(tx, &group),
+        Command::Sleep(group) => sleep::sleep(tx, &group, SleepPhase::Closing),
+        Command::ForceSleep(group) => sleep::sleep(tx, &group, SleepPhase::Asleep),
         Command::Wake(group) => sleep::wake(tx, &group),
         Command::CreateService { spec, credentials } => {
             let id = create_service(tx, *spec)?;

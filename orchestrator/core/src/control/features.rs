@@ -164,6 +164,9 @@ const FEATURES: &[Feature] = &[
             spec_of(command).is_some_and(|spec| has_address_list(&spec.labels))
         })
     },
+    sixth("forcing a stack to sleep", |_, command| {
+        matches!(command, Command::ForceSleep(_))
+    }),
     sixth("a plan for a project", |_, command| {
         matches!(command, Command::Stack(_))
     }),
@@ -417,6 +420,7 @@ fn spec_of(command: &Command) -> Option<&ServiceSpec> {
         | Command::Backup(_)
         | Command::Receiver(_)
         | Command::Sleep(_)
+        | Command::ForceSleep(_)
         | Command::Wake(_)
         | Command::Stack(_)
         | Command::Ban(_)

@@ -30,16 +30,17 @@ pub(crate) fn begin_phase(tx: &mut Tx<'_>, name: &str, phase: SleepPhase, setbac
     });
 }
 
-/// Lets a group fall asleep, unless a node has an outside connection to it.
-pub(super) fn sleep(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
-    if !matches!(phase_of(tx, name)?, SleepPhase::Awake | SleepPhase::Waking) {
+/// Lets a group fall asleep, beginning with `next`. Only Closing spares its outside connections.
+pub(super) fn sleep(tx: &mut Tx<'_>, name: &String, next: SleepPhase) -> Result<(), ControlError> {
+    let phase = phase_of(tx, name)?;
+    if phase.is_stopped() || phase == next {
         return Ok(());
     }
     if let Some(obstacle) = sleep_obstacle(tx, name) {
         let message = format!("{name} cannot fall asleep: {obstacle}");
         return Err(ControlError::FailedPrecondition(message));
     }
-    begin_phase(tx, name, SleepPhase::Closing, None);
+    begin_phase(tx, name, next, None);
     Ok(())
 }
 

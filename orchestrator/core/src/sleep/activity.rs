@@ -48,25 +48,32 @@ pub(super) struct Record {
     /// When it last had a client, or began a phase.
     pub used_at: Timestamp,
     pub client: Option<Client>,
-    /// While it wakes: since when all its tasks serve. While it is queued: since when no other
-    /// group can make room.
-    pub unchanged_since: Option<Timestamp>,
-    /// When it was last found unable to leave the queue.
+    /// While it wakes: since when all its tasks serve.
+    ready_since: Option<Timestamp>,
+    /// While it waits for memory: since when no other group can make room.
+    stuck_since: Option<Timestamp>,
+    /// When the queue last looked at it.
     pub tried_at: Option<Timestamp>,
     pub nodes: BTreeMap<NodeId, Activity>,
 }
 
+/// The records by the names of their groups.
+pub(super) type Records = BTreeMap<String, Record>;
+
 impl Record {
     pub(super) fn follow(&mut self, epoch: u64, now: Timestamp) {
         if self.epoch.replace(epoch) != Some(epoch) {
-            (self.since, self.used_at, self.unchanged_since) = (now, now, None);
+            (self.since, self.used_at) = (now, now);
+            (self.ready_since, self.stuck_since) = (None, None);
         }
     }
 
-    /// For how long a condition has held in this phase, as far as this was called.
-    pub(super) fn duration_of(&mut self, condition: bool, now: Timestamp) -> Duration {
-        self.unchanged_since = self.unchanged_since.or(Some(now)).filter(|_| condition);
-        now.since(self.unchanged_since.unwrap_or(now))
+    pub(super) fn time_ready(&mut self, is_ready: bool, now: Timestamp) -> Duration {
+        duration_of(is_ready, &mut self.ready_since, now)
+    }
+
+    pub(super) fn time_stuck(&mut self, is_stuck: bool, now: Timestamp) -> Duration {
+        duration_of(is_stuck, &mut self.stuck_since, now)
     }
 
     /// What nodes say about the current phase.
@@ -87,4 +94,10 @@ impl Record {
             .values()
             .any(|activity| activity.is_open || activity.is_holding)
     }
+}
+
+/// For how long a condition has held in this phase, as far as this was called.
+fn duration_of(condition: bool, since: &mut Option<Timestamp>, now: Timestamp) -> Duration {
+    *since = condition.then(|| since.unwrap_or(now));
+    now.since(since.unwrap_or(now))
 }

@@ -1,10 +1,11 @@
-//! Whether a group fits into the nodes' memory if it wakes.
+//! Whether the tasks that a group is going to start fit into the nodes' memory.
 
 use std::collections::BTreeSet;
 
+use super::deployments;
 use crate::control::begin_phase;
 use crate::ids::NodeId;
-use crate::objects::SleepPhase;
+use crate::objects::{SleepGroup, SleepPhase};
 use crate::reconcile;
 use crate::scope::{Scope, Unit};
 use crate::store::usage::{Demand, Fit};
@@ -21,7 +22,7 @@ pub fn needed_memory(state: &State, group: &str) -> u64 {
     sizes.fold(0, u64::saturating_add)
 }
 
-/// Where a group would run if it woke now.
+/// Where the tasks of a group would run if they started now.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
     /// The nodes of its tasks.
@@ -31,24 +32,30 @@ pub(super) struct Footprint {
 }
 
 /// The real scheduler places the group in a dry run, so that volumes and constraints count.
-pub(super) fn footprint(tx: &Tx<'_>, group: &str) -> Footprint {
+pub(super) fn footprint(tx: &Tx<'_>, group: &SleepGroup) -> Footprint {
     let (mut usage, mut entropy) = (tx.usage(), Entropy::from_seed(0));
     let mut trial = Tx::new(tx, tx.now(), &mut entropy);
-    begin_phase(&mut trial, group, SleepPhase::Waking, None);
+    if group.phase == SleepPhase::Queued {
+        begin_phase(&mut trial, &group.name, SleepPhase::Waking, None);
+    }
+    let group = group.name.as_str();
+    deployments::release(&mut trial, group);
     let units = tx
         .sleepers(group)
         .map(|service| Unit::Service(service.id.clone()));
     let after = reconcile::dry_run((&trial, &usage), &Scope::Only(units.collect()), tx.now());
     usage.follow(&after);
     let mut footprint = Footprint::default();
-    for task in after
-        .sleeper_tasks(group)
-        .filter(|task| tx.task(&task.id).is_none())
-    {
+    for task in after.sleeper_tasks(group) {
+        if !task.is_wanted() || tx.task(&task.id).is_some_and(|known| known.node.is_some()) {
+            continue;
+        }
         let reserved = task.spec.resources.reservations.memory_bytes.cast_signed();
-        let own = task.node.as_ref().and_then(|id| after.node(id));
+        let own = task.node.as_ref().or(task.awaits_memory_on.as_ref());
+        let own = own.and_then(|id| after.node(id));
         footprint.nodes.extend(task.node.clone());
-        if own.is_some_and(|own| usage.memory(own).fit(Demand::default()) == Fit::Good) {
+        let fits = own.is_some_and(|own| usage.memory(own).fit(Demand::default()) == Fit::Good);
+        if fits && !task.awaits_memory() {
             continue;
         }
         let runs_anywhere = !task.spec.is_stateful() && task.spec.placement.constraints.is_empty();

@@ -5,6 +5,8 @@
 
 mod activity;
 mod backlog;
+mod deployments;
+mod eviction;
 mod memory;
 mod queue;
 #[cfg(test)]
@@ -14,14 +16,15 @@ mod visits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use activity::Record;
 pub use activity::{Activity, ActivityReport, REPORT_PERIOD};
+use activity::{Record, Records};
 pub use backlog::{Attempt, Backlog, Probe, Steps};
 pub use memory::needed_memory;
 pub use visits::{Visit, outside_activity};
 
 use crate::control::begin_phase;
 use crate::ids::NodeId;
+use crate::objects::sleep::Client;
 pub use crate::objects::sleep::WAKE_TIMEOUT;
 use crate::objects::{Level, SleepGroup, SleepPhase, Task};
 use crate::orchestrate::sleep_obstacle;
@@ -47,7 +50,7 @@ type Transition = (SleepPhase, Option<String>);
 /// What a leader remembers about sleep groups. All its times are on the steady clock.
 #[derive(Debug, Default)]
 pub struct Sleeper {
-    records: BTreeMap<String, Record>,
+    records: Records,
     reported_at: BTreeMap<NodeId, Timestamp>,
     due: Option<Timestamp>,
 }
@@ -160,6 +163,27 @@ pub fn unready_service<'a>(state: &'a State, group: &str) -> Option<&'a str> {
     Some(&state.service(task.service()?)?.spec.name)
 }
 
+/// Who may be behind a client that has a node's address. A task gets that address when it calls a
+/// published port, and so looks like an outside client even to its own group.
+pub fn client_origin(state: &State, group: &str, client: Client) -> Option<String> {
+    let node = state.nodes().find(|node| {
+        let mut addresses = node.underlay().into_iter().chain(node.status.address);
+        addresses.any(|address| Client::Address(address) == client)
+    })?;
+    let services = state.sleepers(group).filter(|service| {
+        let mut tasks = state.tasks_of(Some(&service.id));
+        tasks.any(|task| task.is_active() && task.node.as_ref() == Some(&node.id))
+    });
+    let names = BTreeSet::from_iter(services.map(|service| service.spec.name.as_str()));
+    (!names.is_empty()).then(|| {
+        format!(
+            "node {}, where {} may be calling its own stack through a published port",
+            node.name(),
+            Vec::from_iter(names).join(" or ")
+        )
+    })
+}
+
 /// Groups exist as long as they have services.
 fn follow_services(tx: &mut Tx<'_>) {
     let state = State::clone(tx);
@@ -226,7 +250,7 @@ fn transition(
         SleepPhase::Queued => None,
         SleepPhase::Waking => {
             let unready = unready_service(state, &group.name);
-            let is_done = record.duration_of(unready.is_none(), now) >= START_GRACE && !is_holding;
+            let is_done = record.time_ready(unready.is_none(), now) >= START_GRACE && !is_holding;
             let setback =
                 unready.map(|name| format!("service {name} was not ready 2 minutes after waking"));
             (is_done || age >= WAKE_TIMEOUT).then_some((SleepPhase::Awake, setback))
@@ -250,7 +274,10 @@ fn finish_closing(
         .current()
         .find(|activity| activity.is_open || activity.is_holding);
     let used = used.map(|activity| match activity.client {
-        Some(client) => format!("it is in use by {client}"),
+        Some(client) => match client_origin(state, &group.name, client) {
+            Some(origin) => format!("it is in use by {client} ({origin})"),
+            None => format!("it is in use by {client}"),
+        },
         None => "it is in use".to_owned(),
     });
     if let Some(cause) = used.or_else(|| sleep_obstacle(state, &group.name)) {

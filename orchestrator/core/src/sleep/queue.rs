@@ -1,16 +1,16 @@
-//! Lets queued groups wake in turn, and makes room for them.
+//! Gives memory in turn to the groups that wake, and to those that are being deployed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::activity::Record;
+use super::activity::Records;
 use super::memory::{Footprint, footprint, needed_memory};
-use super::{TICK, WAKE_TIMEOUT, unready_service};
+use super::{TICK, WAKE_TIMEOUT, deployments, eviction, unready_service};
 use crate::control::begin_phase;
 use crate::ids::NodeId;
+use crate::objects::sleep::Shortage;
 use crate::objects::{Service, SleepGroup, SleepPhase};
-use crate::orchestrate::sleep_obstacle;
 use crate::store::{State, Tx};
 use crate::time::Timestamp;
 
@@ -23,69 +23,110 @@ const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
 /// Once a group has waited this long, later ones no longer overtake it on its nodes.
 const SENIORITY: Duration = Duration::from_secs(10);
 
-type Records = BTreeMap<String, Record>;
+/// A group that is queued, or whose new tasks lack memory.
+struct Waiter {
+    group: Arc<SleepGroup>,
+    /// When its wait began, on the wall clock.
+    since: Timestamp,
+    age: Duration,
+}
 
-/// Wakes at most one group, because the next one must see the memory of its tasks.
+/// Starts at most one group, because the next one must see the memory of its tasks.
 pub(super) fn advance(tx: &mut Tx<'_>, records: &mut Records, now: Timestamp) {
-    let age = |records: &Records, group: &SleepGroup| {
-        now.since(records.get(&group.name).map_or(now, |record| record.since))
-    };
-    let starting = in_phase(tx, SleepPhase::Waking)
-        .filter(|group| age(records, group) < TURN && unready_service(tx, &group.name).is_some());
-    let is_crowded = starting.count() >= MAX_STARTING;
-    let mut queued = Vec::from_iter(in_phase(tx, SleepPhase::Queued).cloned());
-    queued.sort_by_key(|group| group.since);
+    let waiters = waiters(tx, records, now);
     // Dry runs are expensive, and every report and commit leads here.
-    let was_tried = |group: &Arc<SleepGroup>| {
+    let was_tried = |Waiter { group, .. }: &Waiter| {
         let tried_at = records.get(&group.name).and_then(|record| record.tried_at);
         tried_at.is_some_and(|tried_at| now.since(tried_at) < TICK)
     };
-    if queued.iter().all(was_tried) {
+    if waiters.iter().all(was_tried) {
         return;
     }
+    let starting = tx.sleep_groups().filter(|group| {
+        group.phase == SleepPhase::Waking
+            && age_of_phase(records, group, now) < TURN
+            && unready_service(tx, &group.name).is_some()
+    });
+    let is_crowded = starting.count() >= MAX_STARTING;
     let mut reserved = BTreeSet::new();
-    for group in queued {
-        let (setback, is_stuck) = if is_crowded {
-            (format!("{MAX_STARTING} other stacks are waking"), false)
+    for Waiter { group, age, .. } in waiters {
+        let (name, is_late) = (&group.name, age >= WAKE_TIMEOUT);
+        let lacks_turn = is_crowded && group.phase == SleepPhase::Queued;
+        let Footprint { nodes, full } = if lacks_turn {
+            Footprint::default()
         } else {
-            let Footprint { nodes, full } = footprint(tx, &group.name);
-            if !full.is_empty() {
-                let is_stuck = !make_room(tx, records, &full, now);
-                if !is_stuck && age(records, &group) >= SENIORITY {
-                    reserved.extend(nodes.union(&full).cloned());
-                }
-                (
-                    describe_shortage(tx, &group.name, &full, is_stuck),
-                    is_stuck,
-                )
-            } else if nodes.is_disjoint(&reserved) {
-                return wake(tx, &group.name);
-            } else {
-                (
-                    "another stack has waited longer for memory".to_owned(),
-                    false,
-                )
-            }
+            footprint(tx, &group)
         };
-        let record = records.entry(group.name.clone()).or_default();
+        // A deployment that has been refused must not go on evicting others.
+        let is_stuck =
+            !full.is_empty() && (is_late || !eviction::make_room(tx, records, name, &full, now));
+        let record = records.entry(name.clone()).or_default();
         record.tried_at = Some(now);
-        let setback = Some(setback);
-        if record.duration_of(is_stuck, now) >= ROOM_TIMEOUT || age(records, &group) >= WAKE_TIMEOUT
+        let is_refused = record.time_stuck(is_stuck, now) >= ROOM_TIMEOUT || is_late;
+        let reason = if lacks_turn {
+            format!("{MAX_STARTING} other stacks are waking")
+        } else if !full.is_empty() {
+            if !is_refused && age >= SENIORITY {
+                reserved.extend(nodes.union(&full).cloned());
+            }
+            describe_shortage(tx, &group, &full, is_refused)
+        } else if !nodes.is_disjoint(&reserved) {
+            "another stack has waited longer for memory".to_owned()
+        } else if group.phase == SleepPhase::Queued {
+            return wake(tx, name);
+        } else if deployments::release(tx, name) {
+            return;
+        } else {
+            continue;
+        };
+        if explain(tx, &group, reason, is_refused)
+            && let Some(node) = full.into_iter().next()
         {
-            begin_phase(tx, &group.name, SleepPhase::Refused, setback);
-        } else if setback != group.setback {
-            tx.put(SleepGroup {
-                setback,
-                ..SleepGroup::clone(&group)
-            });
+            let refusal = Shortage {
+                at: tx.now(),
+                node,
+                is_eviction: false,
+            };
+            eviction::note_shortage(tx, name, refusal);
         }
     }
 }
 
-fn in_phase(state: &State, phase: SleepPhase) -> impl Iterator<Item = &Arc<SleepGroup>> {
-    state
-        .sleep_groups()
-        .filter(move |group| group.phase == phase)
+/// The oldest come first.
+fn waiters(tx: &Tx<'_>, records: &Records, now: Timestamp) -> Vec<Waiter> {
+    let mut waiters = Vec::from_iter(tx.sleep_groups().filter_map(|group| {
+        let (since, age) = if group.phase == SleepPhase::Queued {
+            (group.since, age_of_phase(records, group, now))
+        } else {
+            let since = deployments::waiting_since(tx, group)?;
+            (since, tx.now().since(since))
+        };
+        let group = Arc::clone(group);
+        Some(Waiter { group, since, age })
+    }));
+    waiters.sort_by_key(|waiter| waiter.since);
+    waiters
+}
+
+fn age_of_phase(records: &Records, group: &SleepGroup, now: Timestamp) -> Duration {
+    now.since(records.get(&group.name).map_or(now, |record| record.since))
+}
+
+/// Stores why a group waits. Returns whether it has just been refused.
+fn explain(tx: &mut Tx<'_>, group: &SleepGroup, reason: String, is_refused: bool) -> bool {
+    if group.phase != SleepPhase::Queued {
+        return deployments::explain(tx, &group.name, &reason, is_refused);
+    }
+    let setback = Some(reason);
+    if is_refused {
+        begin_phase(tx, &group.name, SleepPhase::Refused, setback);
+    } else if setback != group.setback {
+        tx.put(SleepGroup {
+            setback,
+            ..group.clone()
+        });
+    }
+    is_refused
 }
 
 /// The scheduled times that a group has slept through are not made up.
@@ -100,59 +141,28 @@ fn wake(tx: &mut Tx<'_>, group: &str) {
     }
 }
 
-/// Closes the longest-idle group on the `full` nodes, unless one is leaving them already. Returns
-/// whether memory may become free.
-fn make_room(tx: &mut Tx<'_>, records: &Records, full: &BTreeSet<NodeId>, now: Timestamp) -> bool {
-    let there = tx.sleep_groups().filter(|group| {
-        let placed = tx
-            .sleeper_tasks(&group.name)
-            .filter(|task| task.occupies_node() && !task.runs_once);
-        placed
-            .filter_map(|task| task.node.as_ref())
-            .any(|node| full.contains(node))
-    });
-    let there = Vec::from_iter(there.cloned());
-    if there
-        .iter()
-        .any(|group| group.phase == SleepPhase::Closing || group.phase.is_stopped())
-    {
-        return true;
-    }
-    let idle = there.iter().filter_map(|group| {
-        let record = records
-            .get(&group.name)
-            .filter(|record| !record.is_in_use())?;
-        let may_close =
-            group.phase == SleepPhase::Awake && sleep_obstacle(tx, &group.name).is_none();
-        may_close.then_some((record.used_at, &group.name))
-    });
-    let Some((_, name)) = idle.min() else {
-        let waking = there
-            .iter()
-            .filter(|group| group.phase == SleepPhase::Waking);
-        let mut waking = waking.filter_map(|group| records.get(&group.name));
-        return waking.any(|record| now.since(record.since) < 2 * TURN);
-    };
-    begin_phase(tx, name, SleepPhase::Closing, None);
-    true
-}
-
 fn describe_shortage(
     state: &State,
-    group: &str,
+    group: &SleepGroup,
     full: &BTreeSet<NodeId>,
-    is_stuck: bool,
+    is_refused: bool,
 ) -> String {
     /// The nodes that the message names.
     const NAMED: usize = 3;
     let nodes = full.iter().filter_map(|id| Some(state.node(id)?.name()));
-    let outlook = match is_stuck {
+    let outlook = match is_refused {
         true => "no idle stack there can make room: add memory, or move its volumes",
         false => "another stack has to fall asleep first",
     };
-    format!(
-        "it needs {} MiB, but memory is short on {}, and {outlook}",
-        needed_memory(state, group) >> 20,
-        Vec::from_iter(nodes.take(NAMED)).join(", ")
-    )
+    let bytes = if group.phase == SleepPhase::Queued {
+        needed_memory(state, &group.name)
+    } else {
+        deployments::needed_memory(state, &group.name)
+    };
+    let need = match bytes >> 20 {
+        0 => String::new(),
+        mebibytes => format!("it needs {mebibytes} MiB, but "),
+    };
+    let nodes = Vec::from_iter(nodes.take(NAMED)).join(", ");
+    format!("{need}memory is short on {nodes}, and {outlook}")
 }

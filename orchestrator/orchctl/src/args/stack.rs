@@ -159,7 +159,14 @@ pub enum StackCommand {
         detach: Option<bool>,
     },
     /// Stop the tasks of stacks until a client connects
-    Sleep(StackNames),
+    Sleep {
+        /// The stacks.
+        #[command(flatten)]
+        names: StackNames,
+        /// Cut off open connections and shells, such as those of a client that has vanished
+        #[arg(short, long)]
+        force: bool,
+    },
     /// Wake sleeping stacks, and wait until they are ready
     Wake(StackNames),
     /// Output the final config file, after doing merges and interpolations

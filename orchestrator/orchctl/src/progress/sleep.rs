@@ -77,14 +77,11 @@ fn has_stopped(sleep: &Sleep) -> Result<bool> {
 }
 
 /// The leader ends each phase in time, so this needs no timeout.
-async fn change(
+async fn follow(
     client: &Client,
     name: &str,
-    verb: &str,
     is_done: impl Fn(&Sleep) -> Result<bool>,
 ) -> Result<()> {
-    let path = format!("/stacks/{}/{verb}", segment(name));
-    client.post_orch(&path).done().await?;
     while let Some(sleep) = find(client, "name", name).await? {
         if is_done(&sleep)? {
             return Ok(());
@@ -95,13 +92,29 @@ async fn change(
 }
 
 /// Returns when the stack's tasks have exited.
-pub async fn fall_asleep(client: &Client, name: &str) -> Result<()> {
-    change(client, name, "sleep", has_stopped).await
+pub async fn fall_asleep(client: &Client, name: &str, is_forced: bool) -> Result<()> {
+    let path = format!("/stacks/{}/sleep", segment(name));
+    let mut call = client.post_orch(&path);
+    if is_forced {
+        call = call.query("force", "true");
+    }
+    call.done().await?;
+    follow(client, name, has_stopped).await
+}
+
+async fn wake_until(
+    client: &Client,
+    name: &str,
+    is_done: impl Fn(&Sleep) -> Result<bool>,
+) -> Result<()> {
+    let path = format!("/stacks/{}/wake", segment(name));
+    client.post_orch(&path).done().await?;
+    follow(client, name, is_done).await
 }
 
 /// Returns when the stack's services are ready.
 pub async fn wake(client: &Client, name: &str) -> Result<()> {
-    change(client, name, "wake", has_woken).await
+    wake_until(client, name, has_woken).await
 }
 
 /// Whether a service has no tasks until a client connects.
@@ -130,7 +143,7 @@ pub async fn wake_for(client: &Client, task: &str) -> Result<()> {
         own.unready.retain(|name| *name == service);
         has_woken(&own)
     };
-    change(client, &name, "wake", is_ready).await
+    wake_until(client, &name, is_ready).await
 }
 
 #[cfg(test)]

@@ -243,6 +243,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::RunService(_)
         | Command::StartService(_)
         | Command::Sleep(_)
+        | Command::ForceSleep(_)
         | Command::Wake(_)
         | Command::Stack(StackCommand::Submit(_) | StackCommand::Cancel { .. })
         | Command::AcceptVolumes { .. }
@@ -309,7 +310,7 @@ impl Deployer<'_> {
             | Command::AcceptVolumes { id, .. }
             | Command::RevertVolumes { id, .. }
             | Command::RemoveService(id) => self.check_existing(service(state, id)?),
-            Command::Sleep(group) | Command::Wake(group) => {
+            Command::Sleep(group) | Command::ForceSleep(group) | Command::Wake(group) => {
                 self.stack(Some(group))?;
                 state
                     .sleepers(group)

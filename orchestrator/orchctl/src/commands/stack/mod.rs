@@ -62,9 +62,9 @@ pub async fn run(client: &Client, command: StackCommand) -> Result<()> {
             }
             fail_with(failures.iter().map(ToString::to_string).collect())
         }
-        StackCommand::Sleep(args) => {
-            each(&args.stacks, async |name| {
-                sleep::fall_asleep(client, name).await?;
+        StackCommand::Sleep { names, force } => {
+            each(&names.stacks, async |name| {
+                sleep::fall_asleep(client, name, force).await?;
                 Ok(format!("{name} is asleep"))
             })
             .await

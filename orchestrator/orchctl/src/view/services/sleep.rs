@@ -60,8 +60,14 @@ pub(super) fn sleep_lines(sleep: &Sleep) -> String {
         .map(|obstacle| format!(", but not while {obstacle}"))
         .unwrap_or_default();
     let client = sleep.last_client.as_deref().unwrap_or("none");
+    let origin = sleep.last_client_origin.as_ref();
+    let origin = origin.map(|text| format!(" ({text})")).unwrap_or_default();
+    let evictions = match sleep.evictions {
+        0 => String::new(),
+        count => format!("evictions for lack of memory in the last 30 minutes: {count}\n"),
+    };
     format!(
-        "{}\n{} {outlook}{obstacle}; last client: {client}\n",
+        "{}\n{} {outlook}{obstacle}; last client: {client}{origin}\n{evictions}",
         sleep_status(sleep),
         sleep.name
     )
