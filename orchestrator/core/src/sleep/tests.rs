@@ -1,7 +1,10 @@
 //! Sleep groups, from the reports of nodes to tasks and frontends.
 
+mod addresses;
+mod clients;
 mod leftovers;
 mod projects;
+mod room;
 
 use super::*;
 use crate::consensus::Group;
@@ -16,11 +19,10 @@ use crate::objects::node::NodeState;
 use crate::objects::options::files::FILES;
 use crate::objects::options::sleep::{AFTER, DEPENDS_ON};
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder, UpdateState};
-use crate::objects::sleep::Client;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::STACK;
 use crate::objects::{Artifact, HostVolumes, ServiceSpec, VolumeMark};
-use crate::problems::{self, Kind};
+use crate::problems::{self, Kind, Subject};
 use crate::task_state::{DesiredState, TaskState};
 
 struct Scene {
@@ -65,6 +67,30 @@ impl Scene {
         let id = self.bench.create(on_network(spec, &network));
         self.wait(1);
         id
+    }
+
+    /// Deploys services whose peaks then turn out to be these tenths of a node.
+    fn deploy_sized(&mut self, sizes: &[(&str, u64)]) {
+        let ids = Vec::from_iter(sizes.iter().map(|(name, _)| self.deploy(spec(name, ""))));
+        for (id, (_, tenths)) in ids.iter().zip(sizes) {
+            self.set_peak(id, *tenths);
+        }
+    }
+
+    fn set_peak(&mut self, id: &ServiceId, tenths: u64) {
+        let node = self.bench.state.nodes().next().unwrap();
+        let peak = self.bench.usage().memory(node).total.cast_unsigned() / 10 * tenths;
+        self.bench
+            .change(|tx| tx.update_stats(id, |stats| stats.peak_memory = Some(peak)));
+    }
+
+    /// The problems of nodes and networks.
+    fn capacity_problems(&self) -> Vec<Kind> {
+        let all = problems::all(&self.bench.state, &self.bench.reports, self.bench.now);
+        let kinds = all.iter().map(|problem| problem.key.kind);
+        kinds
+            .filter(|kind| matches!(kind.subject(), Subject::Node | Subject::Network))
+            .collect()
     }
 
     fn command(&mut self, command: Command) {
@@ -318,20 +344,9 @@ fn directory_that_is_first_written_while_falling_asleep_is_tracked() {
 #[test]
 fn longest_idle_stack_makes_room_and_without_one_the_client_is_refused() {
     let mut scene = Scene::new(1);
-    let total = scene
-        .bench
-        .usage()
-        .memory(scene.bench.state.nodes().next().unwrap())
-        .total;
-    let peak = Some(total.cast_unsigned() / 5 * 2);
-    for name in ["c_web", "b_web", "a_web"] {
-        let id = scene.deploy(spec(name, ""));
-        scene
-            .bench
-            .change(|tx| tx.update_stats(&id, |stats| stats.peak_memory = peak));
-    }
+    scene.deploy_sized(&[("c_web", 4), ("b_web", 4), ("a_web", 4)]);
     scene.command(Command::Sleep("c".to_owned()));
-    scene.wait(2);
+    scene.wait(32);
     scene.held.push("c");
     scene.wait(4);
     let phases = ["a", "b", "c"].map(|name| scene.group(name).phase);
@@ -371,14 +386,7 @@ fn four_stacks_start_at_once() {
 #[test]
 fn small_stack_does_not_overtake_one_that_has_waited_long_for_memory() {
     let mut scene = Scene::new(1);
-    let node = scene.bench.state.nodes().next().unwrap();
-    let tenth = scene.bench.usage().memory(node).total.cast_unsigned() / 10;
-    for (name, tenths) in [("slow_web", 5), ("large_web", 7), ("small_web", 1)] {
-        let (id, peak) = (scene.deploy(spec(name, "")), Some(tenth * tenths));
-        scene
-            .bench
-            .change(|tx| tx.update_stats(&id, |stats| stats.peak_memory = peak));
-    }
+    scene.deploy_sized(&[("slow_web", 5), ("large_web", 7), ("small_web", 1)]);
     scene.wait(70);
     for name in ["slow", "large", "small"] {
         scene.held.push(name);
@@ -386,7 +394,7 @@ fn small_stack_does_not_overtake_one_that_has_waited_long_for_memory() {
     }
     assert_eq!(scene.group("small").phase, SleepPhase::Queued);
     scene.held.remove(0);
-    scene.wait(20);
+    scene.wait(50);
     let phases = ["slow", "large", "small"].map(|name| scene.group(name).phase);
     assert_eq!(
         phases,

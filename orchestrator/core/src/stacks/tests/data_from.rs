@@ -115,6 +115,24 @@ fn one_operation_copies_a_group_without_its_files_and_a_second_up_copies_nothing
 }
 
 #[test]
+fn branch_that_can_sleep_waits_for_the_memory_of_its_source_once_it_has_the_data() {
+    let mut world = with_staging(&[]);
+    let state = &world.bench.state;
+    let source = state.service_by_name("staging_db").unwrap().id.clone();
+    let peak = Some(5 << 30);
+    world
+        .bench
+        .change(|tx| tx.update_stats(&source, |stats| stats.peak_memory = peak));
+    let spec = with_labels(db(&world), &[("orch.sleep.after", "1h")]);
+    branch(&mut world, from("staging"), spec).unwrap();
+    let waits =
+        |world: &World| world.bench.wanted(&world.service("db").unwrap().id)[0].awaits_memory();
+    assert!(!waits(&world));
+    copy_all(&mut world);
+    assert!(waits(&world));
+}
+
+#[test]
 fn failed_copy_fails_up_at_once_and_only_opting_out_starts_empty() {
     let mut world = with_staging(&[]);
     for _ in 0..2 {
