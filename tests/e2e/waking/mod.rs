@@ -1,5 +1,7 @@
 //! Stacks fall asleep without their clients noticing, and wake for the first packet.
 
+pub mod room;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};

@@ -24,6 +24,7 @@ services:
       - sh
       - -ec
       - |
+        test ${COMMIT:-good} != broken
         # Fails, and is not restarted, if the database is not there first.
         psql -h db -U postgres -Atc "select 'migrations: ' || count(*) from migrations"
         # A connection pool, and some memory.
