@@ -67,6 +67,7 @@ pub fn network() -> Network {
         }],
         last_address: None,
         last_address_v6: None,
+        last_port: None,
         is_prepared: false,
     }
 }

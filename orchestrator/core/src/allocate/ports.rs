@@ -1,4 +1,7 @@
 //! Published ports: no two services have the same one.
+//!
+//! Automatic ports are given in turn, so that a saved connection does not lead to the next service.
+//! The ingress network stores the last one, because changing the cluster object takes a full pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -7,9 +10,9 @@ use std::sync::Arc;
 use crate::ids::ServiceId;
 use crate::objects::net::Protocol;
 use crate::objects::service::{PortConfig, PublishMode};
-use crate::objects::{Service, ServiceSpec};
+use crate::objects::{Network, Service, ServiceSpec};
 use crate::refusal::ControlError;
-use crate::store::State;
+use crate::store::{State, Tx};
 
 /// The range of published ports that the cluster chooses.
 pub(crate) const AUTOMATIC: RangeInclusive<u16> = 30_000..=32_767;
@@ -103,7 +106,32 @@ fn in_use(port: &PortConfig, service: &Service) -> ControlError {
 
 /// The ports of a service, all of them with a published port. An earlier choice is kept for the
 /// same name, protocol and target. Fails if no port is free.
-pub(super) fn settle(state: &State, service: &Service) -> Result<Vec<PortConfig>, String> {
+pub(super) fn settle(tx: &mut Tx<'_>, service: &Service) -> Result<Vec<PortConfig>, String> {
+    let mut ports = service.spec.endpoint.ports.iter();
+    if ports.all(|port| port.published.is_some()) {
+        return Ok(service.spec.endpoint.ports.clone());
+    }
+    let Some(ingress) = tx.ingress().cloned() else {
+        let offset = tx.random() as usize % AUTOMATIC.len();
+        return choose(tx, service, &mut AUTOMATIC.into_iter().nth(offset));
+    };
+    let mut last_port = ingress.last_port;
+    let ports = choose(tx, service, &mut last_port)?;
+    if last_port != ingress.last_port {
+        tx.put(Network {
+            last_port,
+            ..Network::clone(&ingress)
+        });
+    }
+    Ok(ports)
+}
+
+/// Does the work of [`settle`]. New ports follow the `last` one, which becomes the last of them.
+fn choose(
+    state: &State,
+    service: &Service,
+    last: &mut Option<u16>,
+) -> Result<Vec<PortConfig>, String> {
     let mut chosen: BTreeSet<(Protocol, u16)> = named(&service.spec.endpoint.ports)
         .filter_map(|port| Some((port.protocol, port.published?)))
         .collect();
@@ -124,7 +152,11 @@ pub(super) fn settle(state: &State, service: &Service) -> Result<Vec<PortConfig>
                 .iter()
                 .position(|b| same_port(b, wanted) && keeps(&chosen, b))
                 .and_then(|index| before.remove(index).published);
-            let free = || first_free(state, &service.id, wanted.protocol, &chosen);
+            let next = last.map_or(0, |last| last.saturating_add(1));
+            let free = || {
+                let from = |first| first_free(state, &service.id, wanted.protocol, &chosen, first);
+                from(next).or_else(|| from(0))
+            };
             let number = kept.or_else(free).ok_or_else(|| {
                 format!(
                     "no free port to publish {}/{} on: {} to {} are all in use",
@@ -134,6 +166,9 @@ pub(super) fn settle(state: &State, service: &Service) -> Result<Vec<PortConfig>
                     AUTOMATIC.end()
                 )
             })?;
+            if kept.is_none() {
+                *last = Some(number);
+            }
             chosen.insert((wanted.protocol, number));
             port.published = Some(number);
         }
@@ -142,17 +177,19 @@ pub(super) fn settle(state: &State, service: &Service) -> Result<Vec<PortConfig>
     Ok(ports)
 }
 
-/// The lowest automatic port that no other service than `own` has, and that is not `chosen`.
+/// The lowest automatic port from `first` on that no other service than `own` has, and that is not
+/// `chosen`.
 fn first_free(
     state: &State,
     own: &ServiceId,
     protocol: Protocol,
     chosen: &BTreeSet<(Protocol, u16)>,
+    first: u16,
 ) -> Option<u16> {
     let others = state.ports_in(protocol, AUTOMATIC);
     let others = others.filter(|(_, service)| *service != own);
     let mut taken = others.map(|(port, _)| port).peekable();
-    AUTOMATIC.into_iter().find(|port| {
+    AUTOMATIC.filter(|port| *port >= first).find(|port| {
         while taken.next_if(|taken| taken < port).is_some() {}
         taken.peek() != Some(port) && !chosen.contains(&(protocol, *port))
     })

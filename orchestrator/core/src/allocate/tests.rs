@@ -13,6 +13,7 @@ use crate::objects::service::{EndpointMode, PortConfig, PublishMode};
 use crate::objects::{Service, ServiceSpec, Task};
 use crate::task_state::TaskState;
 
+mod automatic_ports;
 mod fixed;
 mod fixed_at_random;
 mod subnets;
@@ -269,7 +270,7 @@ fn unspecified_published_port_is_chosen_from_30000_and_kept() {
                 .insert(0, port(81, None, PublishMode::Ingress))
         })
         .unwrap();
-    assert_eq!(published(&bench, &second), [Some(30_000), Some(30_001)]);
+    assert_eq!(published(&bench, &second), [Some(30_002), Some(30_001)]);
 }
 
 #[test]

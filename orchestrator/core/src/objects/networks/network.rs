@@ -43,6 +43,9 @@ pub struct Network {
     /// The same for IPv6.
     #[serde(default)]
     pub last_address_v6: Option<IpAddr>,
+    /// In the ingress network, the same for automatic published ports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_port: Option<u16>,
     /// Whether a user is about to encrypt it, so that the hosts test their tunnels first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_prepared: bool,
@@ -59,6 +62,7 @@ impl Network {
             subnets,
             last_address: None,
             last_address_v6: None,
+            last_port: None,
             is_prepared: false,
         }
     }
