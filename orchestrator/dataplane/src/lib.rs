@@ -68,7 +68,8 @@ pub use policy::observed::Observer;
 pub use probe::{EncryptedProber, Prober, Reached, answers_ping};
 pub use sandbox::Namespace;
 pub use sleep::clients::Clients;
-pub use sleep::held::{HeldPackets, is_listening};
+pub use sleep::held::HeldPackets;
+pub use sleep::readiness::is_ready;
 pub use sockets::socket_address;
 
 /// UDP port of the tunnels of a cluster that has no other one; the same as Docker's.

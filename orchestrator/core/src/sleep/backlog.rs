@@ -69,7 +69,7 @@ impl Backlog {
         waiting.push((attempt, now));
     }
 
-    /// Notes that a port accepts connections.
+    /// Notes that a port accepts connections, and does not say that its server is still starting.
     pub fn set_listening(&mut self, probe: Probe, now: Timestamp) {
         self.listening.entry(probe).or_insert(now);
     }

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use aya::maps::{Map, MapData, RingBuf};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -12,7 +11,7 @@ use orch_ebpf_common::checksum;
 use orch_ebpf_common::headers::{EthernetHeader, TCP, TcpHeader};
 use orch_ebpf_common::hold::{HeldPacket, REPLAY_MARK};
 use tokio::io::unix::AsyncFd;
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, TcpStream};
 
 use crate::devices::{HOST_LINK, HOST_LINK_PEER};
 use crate::error::Error;
@@ -22,7 +21,7 @@ use crate::system::packets::PacketSocket;
 
 /// The most records that are read at once, so that a flood cannot keep the reader from replaying.
 const BATCH: usize = 1024;
-/// Identifies the SYN of [`is_listening`]. A task's fixed address is also its service's frontend,
+/// Identifies the SYN of [`connect`]. A task's fixed address is also its service's frontend,
 /// so the programs hold that SYN like the client that waits for its result.
 const PROBE_TTL: u8 = 173;
 
@@ -87,28 +86,19 @@ impl HeldPackets {
     }
 }
 
-/// Whether a task's port is worth a client's attempt: it accepts connections, or this host cannot
-/// find out.
-pub async fn is_listening(port: SocketAddr) -> bool {
-    const TIMEOUT: Duration = Duration::from_secs(1);
-    let connecting = async {
-        let socket = match port {
-            SocketAddr::V4(_) => TcpSocket::new_v4()?,
-            SocketAddr::V6(_) => TcpSocket::new_v6()?,
-        };
-        match port {
-            SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4Ttl, &PROBE_TTL.into())?,
-            SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6Ttl, &PROBE_TTL.into())?,
-        }
-        // The host may use the same range elsewhere.
-        socket.bind_device(Some(HOST_LINK.as_bytes()))?;
-        socket.connect(port).await
+/// Connects to a task's port, even if the programs hold its clients.
+pub(super) async fn connect(port: SocketAddr) -> io::Result<TcpStream> {
+    let socket = match port {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    match tokio::time::timeout(TIMEOUT, connecting).await {
-        Ok(Ok(_)) => true,
-        Ok(Err(error)) => error.kind() != io::ErrorKind::ConnectionRefused,
-        Err(_) => false,
+    match port {
+        SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4Ttl, &PROBE_TTL.into())?,
+        SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6Ttl, &PROBE_TTL.into())?,
     }
+    // The host may use the same range elsewhere.
+    socket.bind_device(Some(HOST_LINK.as_bytes()))?;
+    socket.connect(port).await
 }
 
 fn is_probe(held: &HeldPacket) -> bool {

@@ -2,3 +2,5 @@
 
 pub(crate) mod clients;
 pub(crate) mod held;
+pub(crate) mod readiness;
+mod startup;

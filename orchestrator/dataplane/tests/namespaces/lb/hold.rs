@@ -90,9 +90,9 @@ fn open_connection_passes_and_is_reported_and_a_banned_client_is_not_held() {
     let lab = Lab::new(2);
     let [one, two] = lab.hosts();
     let task = two.container(2);
-    let is_listening = || {
+    let is_ready = || {
         let port = SocketAddr::new(task.address, PORT);
-        one.run(move |runtime, _| runtime.block_on(orch_dataplane::is_listening(port)))
+        one.run(move |runtime, _| runtime.block_on(orch_dataplane::is_ready(port)))
     };
     let mut cluster = Cluster::with_tasks(&lab, &[&task]);
     let gate = SleepGate {
@@ -104,9 +104,9 @@ fn open_connection_passes_and_is_reported_and_a_banned_client_is_not_held() {
         .publish(Protocol::Tcp, &[&task])
         .publish(Protocol::Udp, &[]);
     cluster.each_pool(|pool| pool.service = "db".into()).apply();
-    assert!(!is_listening());
+    assert!(!is_ready());
     let _server = Server::start(&task.namespace, "task", PORT);
-    assert!(is_listening());
+    assert!(is_ready());
 
     let stream = connect(&lab.client, one.address, PUBLISHED).unwrap();
     greeting(&stream);

@@ -57,9 +57,9 @@ async fn follow(plane: &NetPlane, holding: &watch::Sender<ActivityReport>) -> an
             attempts = packets.next() => for attempt in attempts? {
                 backlog.add(attempt, now());
             },
-            Some((port, is_listening)) = probes.next() => {
+            Some((port, is_ready)) = probes.next() => {
                 probed.remove(&port);
-                if is_listening {
+                if is_ready {
                     backlog.set_listening(port, now());
                 }
             }
@@ -76,9 +76,9 @@ fn epochs(report: &ActivityReport) -> impl Iterator<Item = u64> {
 }
 
 async fn probe(port @ (_, address): Probe, pause: Duration) -> (Probe, bool) {
-    let is_listening = orch_dataplane::is_listening(address).await;
-    if !is_listening {
+    let is_ready = orch_dataplane::is_ready(address).await;
+    if !is_ready {
         tokio::time::sleep(pause).await;
     }
-    (port, is_listening)
+    (port, is_ready)
 }
