@@ -146,6 +146,12 @@ impl Attachment {
         self.addresses()
             .find_map(|address| desired.identities.get(&(self.vni, address)))
     }
+
+    /// The Compose project of its task.
+    pub(crate) fn project<'a>(&self, desired: &'a DesiredNetwork) -> Option<&'a str> {
+        self.addresses()
+            .find_map(|address| desired.project_at(self.vni, address))
+    }
 }
 
 /// 64-bit FNV-1a of a sandbox's id, which differs between containers for all practical purposes.

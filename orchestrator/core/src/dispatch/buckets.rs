@@ -81,7 +81,7 @@ fn split(network: &DesiredNetwork) -> BTreeMap<u64, Box<DesiredNetwork>> {
             .copied()
             .unwrap_or_else(|| number_of(address))
     };
-    spread!(endpoints, identities by |(address, _)| of_address(*address));
+    spread!(endpoints, identities, task_projects by |(address, _)| of_address(*address));
     spread!(draining, standbys, awaited by |address| of_address(*address));
     spread!(reverse_names by |(_, name)| number_of(slot_name(name)));
     spread!(names, swarm_names by |((vni, name), addresses)| {
@@ -91,7 +91,7 @@ fn split(network: &DesiredNetwork) -> BTreeMap<u64, Box<DesiredNetwork>> {
     });
     spread!(frontends by |(_, pool)| number_of(&pool.service));
     spread!(peers, down, awaited_hosts by |node| number_of(node));
-    spread!(networks, encrypting, zones, policies by |(key, _)| number_of(key));
+    spread!(networks, encrypting, zones, policies, project_names by |(key, _)| number_of(key));
     spread!(floating, bans, node_addresses, sleep by |(key, _)| number_of(key));
     buckets.insert(BUCKETS, rest);
     buckets

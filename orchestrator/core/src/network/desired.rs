@@ -9,6 +9,7 @@ mod names;
 mod policies;
 mod pools;
 mod primary;
+mod projects;
 mod routes;
 mod sleep;
 
@@ -67,6 +68,9 @@ pub fn common(state: &State) -> DesiredNetwork {
     }
     for group in state.sleep_groups() {
         sleep::set(&mut view.out, state, &group.name);
+    }
+    for project in projects::all(state) {
+        projects::set(&mut view.out, state, project);
     }
     view.out.bans = state.bans().map(|ban| (ban.range, ban.until)).collect();
     view.out
@@ -206,6 +210,7 @@ impl<'a> View<'a> {
         self.add_draining();
         self.add_reverse_names();
         self.add_policies();
+        self.add_task_projects();
     }
 
     fn vni(&self, network: &NetworkId) -> Option<Vni> {

@@ -41,6 +41,9 @@ pub use crate::objects::net::{Family, Frontend, Protocol, Rate, Sources, Subnet,
 pub use crate::objects::options::balancing::{Algorithm, Locality};
 use policy::{Identity, Owner, Policy};
 
+/// The addresses of names, by network and name.
+pub type Names = OrdMap<(Vni, String), BTreeSet<IpAddr>>;
+
 /// An overlay network as a data plane sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlayNetwork {
@@ -182,6 +185,12 @@ pub struct DesiredNetwork {
     /// [`Resolver::look_up_in_swarm`].
     #[serde(default)]
     pub swarm_names: OrdMap<(Vni, String), BTreeSet<IpAddr>>,
+    /// For each Compose project, what the names of its services mean to its own tasks.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub project_names: OrdMap<String, Names>,
+    /// The Compose project of each task address that has one.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub task_projects: OrdMap<(Vni, IpAddr), String>,
     /// Names of the cluster's addresses in each network, by the name that a resolver looks up for
     /// them ([`reverse_name`]). An empty text means that the address has no name.
     #[serde(default)]
@@ -318,6 +327,8 @@ differences! {
         frontends: OrdMap<Frontend, Pool>,
         names: OrdMap<(Vni, String), BTreeSet<IpAddr>>,
         swarm_names: OrdMap<(Vni, String), BTreeSet<IpAddr>>,
+        project_names: OrdMap<String, Names>,
+        task_projects: OrdMap<(Vni, IpAddr), String>,
         reverse_names: OrdMap<(Vni, String), String>,
         draining: BTreeSet<(Vni, IpAddr)>,
         standbys: BTreeSet<(Vni, IpAddr)>,

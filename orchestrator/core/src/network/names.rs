@@ -3,13 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use imbl::OrdMap;
-
 use super::resolver::{Found, Resolver};
-use super::{DesiredNetwork, Vni};
-
-type Addresses = BTreeSet<IpAddr>;
-type Names = OrdMap<(Vni, String), Addresses>;
+use super::{DesiredNetwork, Names, Vni};
 
 /// The name that a resolver looks up to learn the name of an address (RFC 1035 section 3.5, RFC
 /// 3596 section 2.5).
@@ -71,6 +66,7 @@ impl<'a> Resolver<'a> {
     /// network first, and then without the network's own name at its end.
     pub fn find(&self, name: &str) -> Option<Found<'a>> {
         self.choose(name)
+            .or_else(|| self.shortened(self.project_names?, name))
             .or_else(|| self.shortened(&self.desired.names, name))
     }
 

@@ -10,7 +10,7 @@ use std::iter;
 use std::net::IpAddr;
 
 use super::policy::{Finding, Identity, Owner, Policy, Ports, Server, Traffic};
-use super::{DesiredNetwork, Vni};
+use super::{DesiredNetwork, Names, Vni};
 use crate::objects::options::policy::ONLY;
 
 /// The addresses of a name, and their network.
@@ -22,15 +22,17 @@ pub struct Resolver<'a> {
     /// In the order of the search.
     pub(super) networks: Vec<Vni>,
     client: Option<&'a Identity>,
+    /// Those of the container's Compose project, which hide all others.
+    pub(super) project_names: Option<&'a Names>,
     /// A service has many names, and may have many rules.
     judged: RefCell<BTreeMap<(Vni, &'a Identity), Access>>,
 }
 
-/// A resolver's decisions, for code that knows nothing about policy.
+/// A resolver's decisions, for code that knows nothing about policy or projects.
 #[derive(Debug)]
 pub struct SearchList<'a> {
-    /// The names that resolve elsewhere than in the first of the `networks` that has them.
-    pub exceptions: BTreeMap<&'a str, &'a BTreeSet<IpAddr>>,
+    /// The names that resolve otherwise than in the first of the `networks` that has them.
+    pub exceptions: BTreeMap<String, &'a BTreeSet<IpAddr>>,
     /// The container's networks.
     pub networks: Vec<Vni>,
 }
@@ -62,13 +64,14 @@ impl DesiredNetwork {
             desired: self,
             networks,
             client,
+            project_names: None,
             judged: RefCell::default(),
         }
     }
 
-    fn candidates<'a>(&'a self, networks: &[Vni], name: &str) -> impl Iterator<Item = Found<'a>> {
-        let found = |vni: &Vni| Some((*vni, self.names.get(&(*vni, name.to_owned()))?));
-        networks.iter().filter_map(found)
+    /// The Compose project of the task with this address.
+    pub fn project_at(&self, vni: Vni, address: IpAddr) -> Option<&str> {
+        self.task_projects.get(&(vni, address)).map(String::as_str)
     }
 
     /// The names that two networks have in common. Takes time in proportion to the smaller one.
@@ -87,11 +90,33 @@ impl DesiredNetwork {
     }
 }
 
+fn candidates<'a>(
+    names: &'a Names,
+    networks: &[Vni],
+    name: &str,
+) -> impl Iterator<Item = Found<'a>> {
+    let found = move |vni: &Vni| Some((*vni, names.get(&(*vni, name.to_owned()))?));
+    networks.iter().filter_map(found)
+}
+
 impl<'a> Resolver<'a> {
-    /// Chooses among the networks that have exactly this name: the first of those on which policy
-    /// allows the most.
+    /// Makes it the resolver of a task of this Compose project.
+    #[must_use]
+    pub fn in_project(mut self, project: Option<&str>) -> Self {
+        self.project_names = project.and_then(|name| self.desired.project_names.get(name));
+        self
+    }
+
+    /// Chooses among the networks that have exactly this name, in the project if possible.
     pub(super) fn choose(&self, name: &str) -> Option<Found<'a>> {
-        let mut others = self.desired.candidates(&self.networks, name).peekable();
+        self.project_names
+            .and_then(|names| self.choose_in(names, name))
+            .or_else(|| self.choose_in(&self.desired.names, name))
+    }
+
+    /// The first of the networks with this name on which policy allows the most.
+    fn choose_in(&self, names: &'a Names, name: &str) -> Option<Found<'a>> {
+        let mut others = candidates(names, &self.networks, name).peekable();
         let first = others.next()?;
         let (Some(client), Some(_)) = (self.client, others.peek()) else {
             return Some(first);
@@ -134,10 +159,21 @@ impl<'a> Resolver<'a> {
                 }
             }
         }
+        let mut with_network = BTreeSet::new();
+        for (key @ (vni, name), addresses) in self.project_names.into_iter().flatten() {
+            if networks.contains(vni) {
+                ambiguous.insert(name.as_str());
+                if desired.names.get(key) != Some(addresses) {
+                    with_network.extend(desired.in_network(*vni, name));
+                }
+            }
+        }
+        ambiguous.extend(with_network.iter().map(String::as_str));
         let exceptions = ambiguous.into_iter().filter_map(|name| {
-            let (chosen, addresses) = self.choose(name)?;
-            let (first, _) = desired.candidates(&networks, name).next()?;
-            (chosen != first).then_some((name, addresses))
+            let (_, chosen) = self.find(name)?;
+            let first = candidates(&desired.names, &networks, name).next();
+            let is_usual = first.is_some_and(|(_, addresses)| addresses == chosen);
+            (!is_usual).then(|| (name.to_owned(), chosen))
         });
         SearchList {
             exceptions: exceptions.collect(),

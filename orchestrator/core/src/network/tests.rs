@@ -6,6 +6,7 @@ mod groups;
 mod names;
 mod policy;
 mod primary;
+mod projects;
 mod retired;
 
 use std::collections::BTreeSet;

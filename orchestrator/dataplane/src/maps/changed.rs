@@ -15,6 +15,7 @@ use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
 use orch_ebpf_common::names::NAME_BYTES;
 use orch_ebpf_common::{BackendKey, EndpointKey, MaglevKey, MemberKey, NameKey};
 
+use crate::attachment::Attachment;
 use crate::devices::outside::Outside;
 use crate::maps::diff::diff;
 use crate::maps::search;
@@ -47,6 +48,8 @@ impl ChangedEntries {
             endpoints,
             frontends,
             names,
+            project_names,
+            task_projects,
             reverse_names,
             down,
             awaited_hosts,
@@ -90,6 +93,8 @@ impl ChangedEntries {
         (old.endpoints, new.endpoints) = differing(&before.endpoints, endpoints);
         (old.frontends, new.frontends) = differing(&before.frontends, frontends);
         (old.names, new.names) = differing(&before.names, names);
+        (old.project_names, new.project_names) = differing(&before.project_names, project_names);
+        (old.task_projects, new.task_projects) = differing(&before.task_projects, task_projects);
         (old.reverse_names, new.reverse_names) = differing(&before.reverse_names, reverse_names);
         (old.policies, new.policies) = differing(&before.policies, policies);
         (old.identities, new.identities) = differing(&before.identities, identities);
@@ -150,11 +155,27 @@ impl ChangedEntries {
         now.tables.networks = new.networks;
         now.tables.subnets = new.subnets;
         now.tables.suffixes = new.suffixes;
-        if desired.uses_policy() || self.before.uses_policy() {
+        let mut attachments = host.attachments.values();
+        if desired.uses_policy()
+            || self.before.uses_policy()
+            || attachments.any(|attachment| self.may_change_project_names(desired, attachment))
+        {
             copy_search_lists(held, &mut concerned);
             search::add_entries(&mut now.tables, desired, host.attachments);
         }
         Some(diff(&concerned, &now))
+    }
+
+    /// Whether the names that a container gets from its project may differ.
+    fn may_change_project_names(&self, desired: &DesiredNetwork, at: &Attachment) -> bool {
+        let project = at.project(desired);
+        [&self.before, &self.now].into_iter().any(|changed| {
+            let next = changed.names.range((at.vni, String::new())..).next();
+            let has_other_names = next.is_some_and(|((vni, _), _)| *vni == at.vni);
+            at.project(changed).is_some()
+                || project.is_some_and(|name| changed.project_names.contains_key(name))
+                || (has_other_names && !desired.project_names.is_empty())
+        })
     }
 }
 

@@ -1,7 +1,8 @@
 //! Compiles the order in which each container's networks are searched for a name. Pure.
 //!
-//! Where policy makes a name resolve out of that order, `NAMES` also has it under a private network
-//! number, which comes first. Containers with the same identity and networks share that number.
+//! Where policy or a Compose project makes a name resolve otherwise, `NAMES` also has it under a
+//! private network number, which comes first. Containers with the same identity, project and
+//! networks share that number.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,6 +29,7 @@ pub(crate) fn add_entries(
         let entry = containers.entry(attachment.sandbox_number());
         let (_, client) = entry.or_insert((*ifindex, Client::default()));
         client.identity = client.identity.or_else(|| attachment.identity(desired));
+        client.project = client.project.or_else(|| attachment.project(desired));
         client.networks.push(attachment.vni);
         client.networks.sort();
     }
@@ -63,6 +65,7 @@ pub(crate) fn name_entry<'a>(
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Client<'a> {
     identity: Option<&'a Identity>,
+    project: Option<&'a str>,
     networks: Vec<network::Vni>,
 }
 
@@ -70,10 +73,11 @@ impl Client<'_> {
     fn compile(&self, tables: &mut Tables, desired: &DesiredNetwork, private: Vni) -> Sandbox {
         let list = desired
             .resolver(self.identity, &self.networks)
+            .in_project(self.project)
             .search_list();
         let first = (!list.exceptions.is_empty()).then_some(private);
         for (name, addresses) in list.exceptions {
-            tables.names.extend(name_entry(private, name, addresses));
+            tables.names.extend(name_entry(private, &name, addresses));
         }
         let networks = first
             .into_iter()

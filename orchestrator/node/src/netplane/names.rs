@@ -42,7 +42,12 @@ impl Asker {
 
     fn resolver<'a>(&self, desired: &'a DesiredNetwork) -> Resolver<'a> {
         let identity = self.task().and_then(|task| desired.identities.get(&task));
-        desired.resolver(identity, &self.networks)
+        let project = self
+            .task()
+            .and_then(|(vni, address)| desired.project_at(vni, address));
+        desired
+            .resolver(identity, &self.networks)
+            .in_project(project)
     }
 }
 

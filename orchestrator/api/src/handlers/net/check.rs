@@ -82,6 +82,7 @@ fn is_route(state: &Store, client: &str, target: &Target) -> bool {
 /// A service, or the containers that are not tasks.
 struct End {
     identity: Identity,
+    is_of_project: bool,
     networks: Vec<Vni>,
 }
 
@@ -94,6 +95,7 @@ impl End {
                 .map(|it| it.vni);
             return Some(Self {
                 identity: Identity::Container,
+                is_of_project: false,
                 networks: networks.collect(),
             });
         }
@@ -102,6 +104,7 @@ impl End {
         let networks = state.networks_of(spec).into_iter();
         Some(Self {
             identity: network::identity_of(&spec.name, &spec.labels),
+            is_of_project: spec.is_of_project(),
             networks: networks
                 .filter_map(|(id, _)| Some(state.network(id)?.vni))
                 .collect(),
@@ -129,9 +132,11 @@ impl Check {
 
     /// Follows the client's DNS query. `None` if that gives no address.
     fn cluster_name(&self, name: &str) -> Option<Verdict> {
+        let stack = self.client.identity.stack();
         let resolver = self
             .desired
-            .resolver(Some(&self.client.identity), &self.client.networks);
+            .resolver(Some(&self.client.identity), &self.client.networks)
+            .in_project(stack.filter(|_| self.client.is_of_project));
         let (vni, addresses) = resolver.find(name).filter(|(_, found)| !found.is_empty())?;
         let servers = BTreeSet::from_iter(resolver.servers((vni, addresses)));
         let judge = |server: &&Identity| self.judge(Server::Inside(vni, server));

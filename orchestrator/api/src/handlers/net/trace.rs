@@ -165,7 +165,10 @@ impl Known {
     fn resolve(&self, sources: &[(Vni, IpAddr)], to: &Target) -> Option<Found<'_>> {
         let networks = Vec::from_iter(sources.iter().map(|(vni, _)| *vni));
         let resolver = self.desired.resolver(self.identity(sources), &networks);
-        resolver.find(&to.dns_name())
+        let project = sources
+            .iter()
+            .find_map(|(vni, address)| self.desired.project_at(*vni, *address));
+        resolver.in_project(project).find(&to.dns_name())
     }
 
     fn is_outside_name(&self, sources: &[(Vni, IpAddr)], to: &Target) -> bool {

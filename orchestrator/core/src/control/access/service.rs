@@ -19,7 +19,7 @@ use crate::objects::options::volumes::{BackupMethod, REPOSITORY, VolumeOptions};
 use crate::objects::schedule::is_add_on;
 use crate::objects::service::{EndpointSpec, PortConfig};
 use crate::objects::task::{LogDriver, NetworkAttachmentConfig, Placement, Resources};
-use crate::objects::token::{Rights, Role, stack_of};
+use crate::objects::token::{Rights, Role};
 use crate::objects::{EndpointOptions, Service, ServiceSpec, TaskSpec};
 use crate::store::State;
 
@@ -278,7 +278,7 @@ local_ingress: _,
             ));
             let aliases = aliases
                 .iter()
-                .filter(|it| Some(it.as_str()) != short_name(spec));
+                .filter(|it| Some(it.as_str()) != spec.short_name());
             verdicts.push(all(aliases.map(|alias| self.check_dns_name(ALIASES, alias))));
             if let Some(name) = spec.task.container.options().name_of_replica(1) {
                 verdicts.push(self.check_dns_name(REPLICA_NAME, &name));
@@ -347,12 +347,6 @@ local_ingress: _,
     }
 }
 
-/// A service's name without that of its stack.
-fn short_name(spec: &ServiceSpec) -> Option<&str> {
-    let rest = spec.name.strip_prefix(stack_of(&spec.labels)?)?;
-    rest.strip_prefix('_')
-}
-
 fn is_new_short_alias(
     old: Option<&Service>,
     new: &ServiceSpec,
@@ -363,7 +357,7 @@ fn is_new_short_alias(
         .iter()
         .flat_map(|it| [Some(&it.spec), it.previous_spec.as_deref()]);
     let mut configs = specs.flatten().flat_map(ServiceSpec::networks);
-    Some(alias) == short_name(new)
+    Some(alias) == new.short_name()
         && !configs.any(|it| it.target == *network && it.aliases.iter().any(|known| known == alias))
 }
 
@@ -379,6 +373,10 @@ pub fn drop_short_aliases(
         return Vec::new();
     }
     let (posted, scope, mut warnings) = (spec.clone(), rights.scope(), Vec::new());
+    let for_whom = match posted.is_of_project() {
+        true => " for other stacks",
+        false => "",
+    };
     for config in spec.task.networks.iter_mut().chain(&mut spec.networks) {
         let shared = state
             .network(&config.target)
@@ -387,7 +385,7 @@ pub fn drop_short_aliases(
         let is_dropped = |alias: &mut String| is_new_short_alias(old, &posted, &network.id, alias);
         warnings.extend(config.aliases.extract_if(.., is_dropped).map(|alias| {
             format!(
-                "on the shared network {}, this service is {} but not {alias}",
+                "on the shared network {}, this service is {} but not {alias}{for_whom}",
                 network.spec.name, posted.name
             )
         }));

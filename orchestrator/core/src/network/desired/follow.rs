@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{PLACED, View, common, endpoints, hosts, names, policies, sleep};
+use super::{PLACED, View, common, endpoints, hosts, names, policies, projects, sleep};
 use crate::difference::{Differ as _, Listed as _};
 use crate::ids::ServiceId;
 use crate::network::policy::{Owner, name_in_rules};
@@ -109,13 +109,18 @@ impl CommonNetwork {
         let has_other_bans = state.changed_bans(before).next().is_some();
         let has_others = has_other_nodes || has_other_zones || has_other_bans;
         let groups = sleep::changed(&mut units, [before, state]);
-        if units.is_empty() && networks.is_empty() && groups.is_empty() && !has_others {
+        let projects = projects::changed(&units, [before, state]);
+        let has_other_stacks = !groups.is_empty() || !projects.is_empty();
+        if units.is_empty() && networks.is_empty() && !has_other_stacks && !has_others {
             return None;
         }
         let mut next = DesiredNetwork::clone(&self.desired);
         follow_bans(&mut next, before, state);
         for group in groups {
             sleep::set(&mut next, state, group);
+        }
+        for project in projects {
+            projects::set(&mut next, state, project);
         }
         if has_other_nodes {
             hosts::set(&mut next, state);
@@ -264,7 +269,7 @@ fn keys(state: &State, unit: &Unit) -> BTreeSet<Key> {
         keys.extend(
             addresses.filter_map(|(id, address)| Some(Key::Address(view.vni(id)?, address))),
         );
-        let names = view.names_of_service(service).into_iter();
+        let names = view.names_of_service(&service.spec).into_iter();
         keys.extend(names.map(|(vni, name)| Key::Name(vni, name)));
         let options = &service.spec.options().endpoint;
         let ports = view.published(service, options, super::PublishMode::Ingress);
@@ -337,6 +342,7 @@ fn take(next: &mut DesiredNetwork, part: &DesiredNetwork, key: &Key) {
             );
             copy(&mut next.endpoints, &part.endpoints, &at);
             copy(&mut next.identities, &part.identities, &at);
+            copy(&mut next.task_projects, &part.task_projects, &at);
             copy(&mut next.frontends, &part.frontends, &vip);
             let reverse = (*vni, reverse_name(*address));
             copy(&mut next.reverse_names, &part.reverse_names, &reverse);

@@ -13,7 +13,7 @@ use crate::ids::NetworkId;
 use crate::network::{Frontend, Vni, reverse_name};
 use crate::objects::service::EndpointMode;
 use crate::objects::task::{SlotId, TaskOwner};
-use crate::objects::{Service, Task};
+use crate::objects::{Service, ServiceSpec, Task};
 use crate::task_state::TaskState;
 use crate::validate::is_dns_name;
 
@@ -63,13 +63,13 @@ impl View<'_> {
     }
 
     /// The names that a service has if it serves, in lower case.
-    pub(super) fn names_of_service(&self, service: &Service) -> Vec<(Vni, String)> {
+    pub(super) fn names_of_service(&self, spec: &ServiceSpec) -> Vec<(Vni, String)> {
         let mut names = Vec::new();
-        for config in service.spec.networks() {
+        for config in spec.networks() {
             let Some(vni) = self.vni(&config.target) else {
                 continue;
             };
-            for name in iter::once(&service.spec.name).chain(&config.aliases) {
+            for name in iter::once(&spec.name).chain(&config.aliases) {
                 let name = name.to_lowercase();
                 names.push((vni, format!("tasks.{name}")));
                 names.push((vni, name));

@@ -67,6 +67,12 @@ impl ServiceSpec {
         project.is_some_and(|project| stack_of(&self.labels) == Some(project))
     }
 
+    /// Its name without that of its stack.
+    pub fn short_name(&self) -> Option<&str> {
+        let rest = self.name.strip_prefix(stack_of(&self.labels)?)?;
+        rest.strip_prefix('_')
+    }
+
     /// Whether the HTTP proxy sends requests to it.
     pub fn is_routed(&self) -> bool {
         !self.options().http.is_empty()

@@ -5,6 +5,7 @@ mod data_from;
 mod events;
 mod history;
 mod migration;
+mod names;
 mod overlaps;
 mod sequences;
 mod stopped;

@@ -7,7 +7,6 @@ use orch_ebpf_common::{EndpointKey, FrontendKey};
 use proptest::prelude::*;
 
 use super::*;
-use crate::attachment::Attachment;
 use crate::devices::Paths;
 use crate::maps::diff::repairs;
 use crate::sandbox::{Cookies, NamespaceNumbers};
@@ -118,6 +117,8 @@ impl Cluster {
         for (task, (node, service)) in &self.tasks {
             let address = overlay(*task);
             desired.endpoints.insert((VNI, address), host(*node));
+            let project = project_of(*service).map(|project| ((VNI, address), project));
+            desired.task_projects.extend(project);
             let reverse = (VNI, network::reverse_name(address));
             desired
                 .reverse_names
@@ -129,6 +130,16 @@ impl Cluster {
             let name = (VNI, format!("service{number}"));
             desired.names.insert(name, addresses.collect());
             let address = overlay(100 + number);
+            // One service has the alias only in its project.
+            let alias = (VNI, "api".to_owned());
+            if *number != 2 {
+                let addresses = desired.names.entry(alias.clone()).or_default();
+                addresses.insert(address);
+            }
+            if let Some(project) = project_of(*number) {
+                let names = desired.project_names.entry(project).or_default();
+                names.entry(alias).or_default().insert(address);
+            }
             let vip = Frontend::Vip { vni: VNI, address };
             let port = service
                 .address
@@ -163,6 +174,11 @@ impl Cluster {
             .collect();
         pool
     }
+}
+
+/// Each service but the last is a project.
+fn project_of(service: u8) -> Option<String> {
+    (service < 3).then(|| format!("project{service}"))
 }
 
 /// The third byte of its range is `range`.

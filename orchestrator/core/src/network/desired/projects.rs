@@ -1,0 +1,136 @@
+//! What nodes need so that a Compose project's tasks find its own services first.
+//!
+//! Branches have the same service names, and on a shared network each name leads to all of them.
+
+use std::collections::BTreeSet;
+
+use orch_stack::labels::PROJECT;
+
+use super::{View, serving_tasks};
+use crate::network::{DesiredNetwork, Names};
+use crate::objects::task::TaskOwner;
+use crate::objects::token::stack_of;
+use crate::objects::{Level, PlanInput, ServiceSpec, Task};
+use crate::scope::Unit;
+use crate::store::State;
+
+/// Older nodes ignore the entries, and a task must get the same response on every node.
+const LEVEL: Level = Level::SIXTH;
+
+impl View<'_> {
+    /// A task has its project as soon as it has an address, and so before its first query.
+    pub(super) fn add_task_projects(&mut self) {
+        if self.state.level() < LEVEL {
+            return;
+        }
+        // A wanted task comes last, because it takes an address from one that was given up.
+        let mut tasks = Vec::from_iter(self.tasks.iter().filter(|task| task.holds_addresses()));
+        tasks.sort_by_key(|task| task.is_wanted());
+        for task in tasks {
+            for address in self.addresses(task) {
+                match project_of_task(task) {
+                    Some(project) => self.out.task_projects.insert(address, project.to_owned()),
+                    None => self.out.task_projects.remove(&address),
+                };
+            }
+        }
+    }
+}
+
+fn project_of_task(task: &Task) -> Option<&str> {
+    let TaskOwner::Service { labels, .. } = &task.owner else {
+        return None;
+    };
+    let project = task.spec.container.labels.get(PROJECT)?;
+    stack_of(labels).filter(|stack| stack == project)
+}
+
+fn project_of(spec: &ServiceSpec) -> Option<&str> {
+    stack_of(&spec.labels).filter(|_| spec.is_of_project())
+}
+
+fn specs(input: &PlanInput) -> impl Iterator<Item = &ServiceSpec> {
+    input.services.values().map(|planned| &planned.spec)
+}
+
+/// Sets or removes the names of a project.
+pub(super) fn set(out: &mut DesiredNetwork, state: &State, project: &str) {
+    let names = names(state, project);
+    if names.is_empty() || state.level() < LEVEL {
+        out.project_names.remove(project);
+    } else if out.project_names.get(project) != Some(&names) {
+        out.project_names.insert(project.to_owned(), names);
+    }
+}
+
+fn names(state: &State, project: &str) -> Names {
+    let mut view = View::without_objects(state);
+    let services = state.stack_services(project);
+    for service in services.filter(|service| service.spec.is_of_project()) {
+        let serving = serving_tasks(state.tasks_of(Some(&service.id)), state);
+        let tasks = serving.get(&service.id).map_or(&[][..], Vec::as_slice);
+        let backends = view.backends(service, tasks);
+        view.add_service_names(service, tasks, &backends);
+        add_short_name(&mut view, &service.spec);
+    }
+    // A service that waits for its dependencies does not exist yet. A proxy that resolved its name
+    // to another branch now would keep that address.
+    let plans = state.unfinished_plans();
+    let inputs = plans
+        .filter(|plan| plan.stack == project)
+        .filter_map(|plan| state.plan_input(&plan.id));
+    for spec in inputs.flat_map(|input| specs(input)) {
+        if project_of(spec) == Some(project) && state.stack_service(project, &spec.name).is_none() {
+            for name in view.names_of_service(spec) {
+                view.out.names.entry(name).or_default();
+            }
+            add_short_name(&mut view, spec);
+        }
+    }
+    view.out.names
+}
+
+/// On a shared network, a deployer's `shop_db` does not have the alias `db` for other stacks.
+fn add_short_name(view: &mut View<'_>, spec: &ServiceSpec) {
+    let Some(short) = spec.short_name() else {
+        return;
+    };
+    for config in spec.networks() {
+        let Some(vni) = view.vni(&config.target) else {
+            continue;
+        };
+        for prefix in ["", "tasks."] {
+            let key = |name: &str| (vni, format!("{prefix}{name}").to_lowercase());
+            let names = &mut view.out.names;
+            let addresses = names.get(&key(&spec.name)).cloned().unwrap_or_default();
+            names.entry(key(short)).or_default().extend(addresses);
+        }
+    }
+}
+
+/// The projects that have services, or are about to get some.
+pub(super) fn all(state: &State) -> BTreeSet<&str> {
+    let planned = state.plan_inputs().flat_map(|input| specs(input));
+    let deployed = state.services().map(|service| &service.spec);
+    deployed.chain(planned).filter_map(project_of).collect()
+}
+
+/// The projects whose names may differ, if these `units` do.
+pub(super) fn changed<'a>(
+    units: &BTreeSet<Unit>,
+    states @ [before, state]: [&'a State; 2],
+) -> BTreeSet<&'a str> {
+    let ids = units.iter().filter_map(Unit::service);
+    let services = ids.flat_map(|id| states.into_iter().filter_map(|state| state.service(id)));
+    let mut projects = BTreeSet::from_iter(services.filter_map(|it| project_of(&it.spec)));
+    let changes = state.changed_plan_inputs(before);
+    let mut inputs = Vec::from_iter(changes.flat_map(|it| it.old.into_iter().chain(it.new)));
+    // No service holds the networks of a planned one.
+    let mut networks = state.changed_networks(before);
+    if networks.any(|change| change.old.is_none() || change.new.is_none()) {
+        inputs.extend(state.plan_inputs());
+    }
+    let planned = inputs.into_iter().flat_map(|input| specs(input));
+    projects.extend(planned.filter_map(project_of));
+    projects
+}

@@ -1,0 +1,166 @@
+//! The names that the tasks of a Compose project see.
+
+use orch_stack::labels::PROJECT;
+
+use super::*;
+use crate::fixture::{dual_stack_spec, with_labels};
+use crate::network::{CommonNetwork, common};
+use crate::objects::options::policy::ONLY;
+use crate::objects::token::STACK;
+use crate::store::State;
+
+struct Scene {
+    bench: Bench,
+    shared: NetworkId,
+    followed: (State, CommonNetwork),
+}
+
+impl Scene {
+    fn new(mut bench: Bench) -> Self {
+        let spec = dual_stack_spec("shared", &["10.9.0.0/24", "fd00:9::/64"]);
+        let shared = bench.write(|tx| control::create_network(tx, spec));
+        Self {
+            bench,
+            shared: shared.unwrap(),
+            followed: Default::default(),
+        }
+    }
+
+    /// Also checks that following the changes gives the same as computing everything.
+    fn desired(&mut self) -> DesiredNetwork {
+        let (state, (before, network)) = (&self.bench.state, &mut self.followed);
+        network.follow(before, state);
+        *before = state.clone();
+        assert_eq!(**network.desired(), common(state));
+        common(state)
+    }
+
+    fn deploy(&mut self, spec: ServiceSpec) -> ServiceId {
+        let id = self.bench.create(spec);
+        self.desired();
+        self.bench.simulate_nodes();
+        self.desired();
+        id
+    }
+
+    /// What a name means to a service's task. The programs must find the same by the search list.
+    fn resolve(&mut self, client: &ServiceId, name: &str) -> BTreeSet<IpAddr> {
+        let (desired, task) = (self.desired(), self.bench.serving(client));
+        let attachments = task.attachments.iter();
+        let networks = Vec::from_iter(attachments.map(|it| vni(&self.bench, &it.network)));
+        let address = task.attachments[0].addresses[0].addr();
+        let resolver = desired
+            .resolver(desired.identities.get(&(networks[0], address)), &networks)
+            .in_project(desired.project_at(networks[0], address));
+        let (_, found) = resolver.find(name).unwrap();
+        let list = resolver.search_list();
+        let mut searched = list.networks.iter();
+        let usual = searched.find_map(|vni| desired.names.get(&(*vni, name.to_owned())));
+        assert_eq!(list.exceptions.get(name).copied().or(usual), Some(found));
+        found.clone()
+    }
+
+    fn vips(&self, id: &ServiceId, network: &NetworkId) -> BTreeSet<IpAddr> {
+        let vips = self.bench.service(id).endpoint.vips.into_iter();
+        let here = vips.filter(|vip| vip.network == *network);
+        here.map(|vip| vip.address.addr()).collect()
+    }
+}
+
+/// A service as `stack deploy` writes it.
+fn of_stack(name: &str, networks: &[&NetworkId]) -> ServiceSpec {
+    let (stack, alias) = name.split_once('_').unwrap();
+    let mut spec = with_labels(service_spec(name, 1), &[(STACK, stack)]);
+    for network in networks {
+        spec = on_network(spec, network);
+    }
+    for config in &mut spec.task.networks {
+        config.aliases = vec![alias.to_owned(), format!("{alias}.test")];
+    }
+    spec
+}
+
+/// A service as `compose up` writes it.
+fn of_project(name: &str, networks: &[&NetworkId]) -> ServiceSpec {
+    let mut spec = of_stack(name, networks);
+    let project = spec.labels[STACK].clone();
+    let labels = &mut spec.task.container.labels;
+    labels.insert(PROJECT.to_owned(), project);
+    spec
+}
+
+#[test]
+fn own_service_wins_on_a_network_that_branches_share() {
+    let mut scene = Scene::new(Bench::with_nodes(2).upgraded());
+    let shared = scene.shared.clone();
+    let web = scene.deploy(of_project("a_web", &[&shared]));
+    let [api, _] = ["a_api", "b_api"].map(|name| scene.deploy(of_project(name, &[&shared])));
+    let vips = scene.vips(&api, &shared);
+    assert_eq!(vips.len(), 2);
+    for name in ["api", "api.test", "api.shared", "a_api"] {
+        assert_eq!(scene.resolve(&web, name), vips, "{name}");
+    }
+    let task = BTreeSet::from_iter(scene.bench.serving(&api).addresses_in(&shared));
+    assert_eq!(scene.resolve(&web, "tasks.api"), task);
+
+    scene.bench.scale(&api, 0);
+    assert_eq!(scene.resolve(&web, "api"), vips);
+    assert_eq!(scene.resolve(&web, "tasks.api"), BTreeSet::new());
+}
+
+#[test]
+fn own_service_wins_on_a_later_network_and_other_names_stay_visible() {
+    let mut scene = Scene::new(Bench::with_nodes(2).upgraded());
+    let (shared, own) = (scene.shared.clone(), scene.bench.network("shop", None));
+    let web = scene.deploy(of_project("shop_web", &[&own, &shared]));
+    let api = scene.deploy(of_project("shop_api", &[&own]));
+    let [other, db] = ["b_api", "b_db"].map(|name| scene.deploy(of_project(name, &[&shared])));
+    // Not on a network of the client.
+    let apart = scene.bench.network("apart", None);
+    scene.deploy(of_project("shop_db", &[&apart]));
+    assert_eq!(scene.resolve(&web, "api"), scene.vips(&api, &own));
+    assert_eq!(scene.resolve(&web, "b_api"), scene.vips(&other, &shared));
+    assert_eq!(scene.resolve(&web, "db"), scene.vips(&db, &shared));
+
+    let removal = scene.bench.write(|tx| control::remove_service(tx, &api));
+    removal.unwrap();
+    assert_eq!(scene.resolve(&web, "api"), scene.vips(&other, &shared));
+}
+
+#[test]
+fn own_service_has_its_short_name_without_the_alias() {
+    let mut scene = Scene::new(Bench::with_nodes(1).upgraded());
+    let shared = scene.shared.clone();
+    let web = scene.deploy(of_project("a_web", &[&shared]));
+    let mut spec = of_project("a_api", &[&shared]);
+    spec.task.networks[0].aliases.clear();
+    let api = scene.deploy(spec);
+    assert_eq!(scene.resolve(&web, "api"), scene.vips(&api, &shared));
+}
+
+#[test]
+fn policy_chooses_among_the_networks_of_the_own_service() {
+    let mut scene = Scene::new(Bench::with_nodes(1).upgraded());
+    let mut closed = crate::fixture::network_spec("closed", None);
+    closed.labels.insert(ONLY.to_owned(), "none".to_owned());
+    let closed = scene.bench.write(|tx| control::create_network(tx, closed));
+    let (closed, shared) = (closed.unwrap(), scene.shared.clone());
+    let [web, api, _] =
+        ["a_web", "a_api", "b_api"].map(|name| scene.deploy(of_project(name, &[&closed, &shared])));
+    assert_eq!(scene.resolve(&web, "api"), scene.vips(&api, &shared));
+}
+
+#[test]
+fn stacks_and_older_clusters_see_all_services_with_a_name() {
+    let upgraded = Bench::with_nodes(1).upgraded();
+    let kinds: [(_, fn(&str, &[&NetworkId]) -> ServiceSpec); 2] =
+        [(upgraded, of_stack), (Bench::with_nodes(1), of_project)];
+    for (bench, spec) in kinds {
+        let mut scene = Scene::new(bench);
+        let shared = scene.shared.clone();
+        let [web, one, other] =
+            ["a_web", "a_api", "b_api"].map(|name| scene.deploy(spec(name, &[&shared])));
+        let both = &scene.vips(&one, &shared) | &scene.vips(&other, &shared);
+        assert_eq!(scene.resolve(&web, "api"), both);
+    }
+}

@@ -1,0 +1,24 @@
+//! A project's DNS names while a plan deploys it.
+
+use super::*;
+use crate::network::{CommonNetwork, common};
+use crate::store::State;
+
+#[test]
+fn service_that_waits_for_its_dependencies_already_has_its_name_in_the_project() {
+    let mut world = World::new();
+    let (mut before, mut followed) = (State::default(), CommonNetwork::default());
+    let mut addresses_of_web = |world: &World| {
+        followed.follow(&before, &world.bench.state);
+        before = world.bench.state.clone();
+        assert_eq!(**followed.desired(), common(&before));
+        let mut names = followed.desired().project_names.get(SHOP)?.iter();
+        names.find_map(|((_, name), addresses)| (name == "web").then_some(addresses.len()))
+    };
+    assert_eq!(addresses_of_web(&world), None);
+    let plan = world.submit(up(&world, BROKEN)).unwrap();
+    assert_eq!(addresses_of_web(&world), Some(0));
+    world.cancel(&plan);
+    world.lead();
+    assert_eq!(addresses_of_web(&world), None);
+}
