@@ -23,7 +23,9 @@ mod deploy;
 mod extension;
 mod mounts;
 mod security;
+mod servers;
 mod service;
+pub mod sleep;
 #[cfg(test)]
 mod tests;
 

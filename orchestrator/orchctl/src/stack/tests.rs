@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod sleep;
 mod spellings;
 
 fn variable(name: &str) -> Option<String> {

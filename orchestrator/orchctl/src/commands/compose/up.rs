@@ -15,6 +15,7 @@ use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
 use crate::client::{self, credentials};
 use crate::commands::stack::deploy::{keep_what_is_known, print_notices};
 use crate::commands::stack::remade::has_other_mode;
+use crate::commands::stack::sleep_risks::warn_of_risks;
 use crate::commands::{http, ports, warn};
 use crate::spec::schedule;
 
@@ -27,7 +28,7 @@ pub async fn run(
     let client = &cluster.client;
     if is_dry_run {
         let prepared = Prepared::new(cluster, flags, args, Purpose::DryRun).await?;
-        warn(&safeguards::warnings(&prepared));
+        print_warnings(cluster, &prepared).await;
         ports::confirm(client, planned_ports(&prepared), true).await?;
         dry_run::deployment(client, &request(&prepared, args)?, &prepared.stack).await?;
         return prepared.describe();
@@ -35,7 +36,7 @@ pub async fn run(
     let mut latest = None;
     let prepare = async || {
         let mut prepared = Box::pin(Prepared::new(cluster, flags, args, Purpose::Up)).await?;
-        warn(&safeguards::warnings(&prepared));
+        print_warnings(cluster, &prepared).await;
         ensure!(
             !args.no_start || prepared.stored.level >= STORED_STACKS,
             "create needs feature level {STORED_STACKS}: upgrade all nodes, or use up"
@@ -82,6 +83,13 @@ pub async fn run(
         Box::pin(attached()?.follow()).await?;
     }
     Ok(())
+}
+
+async fn print_warnings(cluster: &Cluster, prepared: &Prepared) {
+    warn(&safeguards::warnings(prepared));
+    let deployed = prepared.stored.services.values();
+    let deployed = Vec::from_iter(deployed.map(|service| &service.spec));
+    warn_of_risks(&cluster.client, &prepared.stack, &deployed).await;
 }
 
 fn planned_ports(prepared: &Prepared) -> Vec<PlannedPort> {

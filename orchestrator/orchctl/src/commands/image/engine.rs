@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Result, bail};
+use orch_api_types::Healthcheck;
 use orch_content::Digest;
 use orch_content::image::Platform;
 use serde::Deserialize;
@@ -83,6 +84,7 @@ struct RootFs {
 #[serde(rename_all = "PascalCase", default)]
 struct Config {
     volumes: BTreeMap<String, Value>,
+    healthcheck: Option<Healthcheck>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -130,6 +132,12 @@ impl Image {
     /// The paths of its `VOLUME` instructions.
     pub fn volumes(&self) -> Vec<String> {
         self.config.volumes.keys().cloned().collect()
+    }
+
+    /// Whether it has a `HEALTHCHECK` that is not `NONE`.
+    pub fn has_health_check(&self) -> bool {
+        let check = self.config.healthcheck.as_ref();
+        check.is_some_and(|check| check.test.first().is_some_and(|kind| kind != "NONE"))
     }
 
     /// Whether it is for this platform. containerd's store may not say which one it is for.

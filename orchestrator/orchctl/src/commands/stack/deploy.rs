@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::remade::{self, mode};
 use super::resources::{FileIds, check_encryption, check_external, make_networks};
 
-use super::{failed, files, objects, remove_one, rights, text, until_ended};
+use super::{failed, files, objects, remove_one, rights, sleep_risks, text, until_ended};
 use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
 use crate::commands::service::{registry_auth, resolve_image, wish};
@@ -62,8 +62,13 @@ async fn check(client: &Client, name: &str, stack: &Stack) -> Result<()> {
     }
     check_external(client, stack).await?;
     check_encryption(client, stack).await?;
-    let changes = remade::refusals(&stack.services, &objects(client, "/services", name).await?)?;
-    fail_with(changes.iter().map(ToString::to_string).collect())
+    let deployed = objects(client, "/services", name).await?;
+    let changes = remade::refusals(&stack.services, &deployed)?;
+    fail_with(changes.iter().map(ToString::to_string).collect())?;
+    let specs = deployed.values().map(|service| service["Spec"].clone());
+    let specs = Vec::from_iter(specs.filter_map(|spec| serde_json::from_value(spec).ok()));
+    sleep_risks::warn_of_risks(client, stack, &Vec::from_iter(&specs)).await;
+    Ok(())
 }
 
 /// Why the command stops waiting.

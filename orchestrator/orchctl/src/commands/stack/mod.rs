@@ -6,6 +6,7 @@ pub(super) mod files;
 pub mod remade;
 pub(super) mod resources;
 pub(super) mod rights;
+pub(super) mod sleep_risks;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
