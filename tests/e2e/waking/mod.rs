@@ -1,5 +1,8 @@
 //! Stacks fall asleep without their clients noticing, and wake for the first packet.
 
+mod first_connection;
+mod shared_network;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
