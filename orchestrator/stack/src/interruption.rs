@@ -11,6 +11,20 @@ impl Plan {
         self.interrupt(Interruption::Canceled, |_| true);
     }
 
+    /// The same for a user. A restore goes to its end once it has stopped a service.
+    pub fn cancel_on_request(&mut self) {
+        match self
+            .steps
+            .first_mut()
+            .filter(|step| step.action == Action::Stage)
+        {
+            Some(stage) if stage.has_ended() => return,
+            Some(stage) => stage.state = StepState::Canceled,
+            None => {}
+        }
+        self.cancel();
+    }
+
     /// The services that it has yet to deploy, start, stop or remove.
     pub fn pending_services(&self) -> Names {
         self.services(|step| step.state == StepState::Pending)
@@ -19,6 +33,9 @@ impl Plan {
     /// Gives way to a newer plan, whose steps have the effects of a dry run. `files` has the
     /// services in that command's Compose files.
     pub fn yield_to(&mut self, newer: &Self, files: &Graph) {
+        if newer.steps.iter().any(|step| step.action == Action::Save) {
+            return;
+        }
         let deletes_data = |step: &Step| {
             matches!(
                 step.action,
@@ -26,7 +43,8 @@ impl Plan {
             )
         };
         // A rollback selects no job, but the bad deployment must not run its migration either.
-        let is_undone = self.is_deployment() && newer.verb == Verb::Rollback;
+        let is_undone =
+            (self.is_deployment() && newer.verb == Verb::Rollback) || newer.is_replacing();
         if is_undone || (!newer.takes_down() && self.steps.iter().any(deletes_data)) {
             return self.interrupt(Interruption::Superseded, |_| true);
         } else if !self.takes_down() && !newer.takes_down() && !newer.is_deployment() {
@@ -57,7 +75,7 @@ impl Plan {
         } else {
             ends || self.pending_services().contains(service)
         };
-        if conflicts {
+        if conflicts && !self.is_replacing() {
             self.give_up(&Names::from([service.to_owned()]));
         }
     }
@@ -101,7 +119,9 @@ impl Plan {
                     .chain(&step.follows)
                     .any(|earlier| affected[*earlier]);
             if is_affected
-                && (step.state == StepState::Pending || (step.is_wait() && !step.has_ended()))
+                && (step.state == StepState::Pending
+                    || step.awaits_operation()
+                    || (step.is_wait() && !step.has_ended()))
             {
                 step.state = StepState::Canceled;
                 self.interruption = Some(interruption);

@@ -5,6 +5,7 @@
 //! cluster, such as `shop_db`, unless a field says otherwise. See docs/design/stacks.md.
 
 pub mod branch;
+pub mod data;
 pub mod graph;
 pub mod history;
 mod interruption;

@@ -36,7 +36,7 @@ pub enum Interruption {
 pub struct Step {
     /// What it does.
     pub action: Action,
-    /// The name of its object. For volumes and the record of the data, it is empty.
+    /// The name of its object. For several volumes and the record of the data, it is empty.
     pub name: String,
     /// The indexes of the steps that must have succeeded.
     pub needs: Vec<usize>,
@@ -52,6 +52,9 @@ pub struct Step {
     /// Its service just before it began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Baseline>,
+    /// The ID of the operation that saves its volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
 }
 
 /// What a step does.
@@ -79,6 +82,14 @@ pub enum Action {
     ForgetData,
     /// Removes the history, the home node and the earlier versions of a project without services.
     ForgetProject,
+    /// Backs up a volume.
+    Save,
+    /// Waits until the nodes have all data of a restore, and then keeps the project from starting.
+    Stage,
+    /// Makes that data the current one of all its volumes.
+    Replace,
+    /// Waits until the nodes have put it in place, and then lets the project start.
+    Install,
 }
 
 /// The kind of an object.
@@ -172,6 +183,19 @@ impl Step {
     /// Whether it only waits.
     pub fn is_wait(&self) -> bool {
         matches!(self.action, Action::Await(_))
+    }
+
+    /// Whether it saves or replaces volumes.
+    pub fn handles_data(&self) -> bool {
+        matches!(
+            self.action,
+            Action::Save | Action::Stage | Action::Replace | Action::Install
+        )
+    }
+
+    /// Whether the backup of its volume has yet to begin.
+    pub fn awaits_operation(&self) -> bool {
+        self.action == Action::Save && self.operation.is_none() && !self.has_ended()
     }
 
     /// Whether it ends the tasks of its service.
@@ -285,6 +309,12 @@ impl Plan {
         self.steps
             .iter()
             .any(|step| step.is_required && matches!(step.state, StepState::Failed(_)))
+    }
+
+    /// Whether it is a restore that has yet to put its volumes in place.
+    pub fn is_replacing(&self) -> bool {
+        let mut steps = self.steps.iter();
+        steps.any(|step| step.action == Action::Install && !step.has_ended())
     }
 
     /// The index and the volumes of the step that is deleting some.

@@ -20,13 +20,7 @@ const MAX_EDGES: usize = 10 * MAX_ENTRIES;
 /// The plan for a request. Fails if that is above the limits.
 pub fn plan(record: &Record, request: &Request) -> Result<Plan, String> {
     check_size(record, request)?;
-    let mut planner = Planner {
-        record,
-        graph: record.graph(&request.dependencies),
-        plan: Plan::default(),
-        started: BTreeMap::new(),
-        waits: BTreeMap::new(),
-    };
+    let mut planner = Planner::new(record, &request.dependencies);
     planner.plan.verb = match &request.operation {
         Operation::Deploy(deployment) => {
             planner.deploy(deployment, &request.dependencies);
@@ -58,6 +52,39 @@ pub fn plan(record: &Record, request: &Request) -> Result<Plan, String> {
     {
         return Err(too_large());
     }
+    Ok(planner.plan)
+}
+
+/// The plan that saves these volumes, all at once.
+pub fn plan_backup(volumes: &Names) -> Result<Plan, String> {
+    if volumes.len() > MAX_ENTRIES {
+        return Err(too_large());
+    }
+    let record = Record::default();
+    let mut planner = Planner::new(&record, &Graph::default());
+    planner.plan.verb = Verb::Backup;
+    for name in volumes {
+        planner.push(Action::Save, name, After::default());
+    }
+    Ok(planner.plan)
+}
+
+/// The plan that stops all services, replaces the volumes, and has some services `started` again.
+pub fn plan_restore(record: &Record, started: &Names) -> Result<Plan, String> {
+    if record.services.len() > MAX_SERVICES {
+        return Err(too_large());
+    }
+    let mut planner = Planner::new(record, &Graph::default());
+    planner.plan.verb = Verb::Restore;
+    let stage = planner.push(Action::Stage, "", After::default());
+    planner.stop(&record.services.keys().cloned().collect(), false);
+    planner.make_later_steps_need(stage);
+    let stops = Vec::from_iter(0..planner.plan.steps.len());
+    let replace = planner.push(Action::Replace, "", After::success(&stops));
+    let install = planner.push(Action::Install, "", After::success(&[replace]));
+    planner.start(started);
+    planner.wait_for_each(Goal::Ready);
+    planner.make_later_steps_need(install);
     Ok(planner.plan)
 }
 
@@ -133,7 +160,23 @@ struct Planner<'a> {
     waits: BTreeMap<(usize, Goal), usize>,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    fn new(record: &'a Record, files: &Graph) -> Self {
+        Self {
+            record,
+            graph: record.graph(files),
+            plan: Plan::default(),
+            started: BTreeMap::new(),
+            waits: BTreeMap::new(),
+        }
+    }
+
+    fn make_later_steps_need(&mut self, index: usize) {
+        for step in &mut self.plan.steps[index + 1..] {
+            step.needs.push(index);
+        }
+    }
+
     fn deploy(&mut self, deployment: &Deployment, files: &Graph) {
         self.plan.timeout_seconds = deployment.timeout_seconds;
         let (late, early): (Names, Names) = deployment.orphans.iter().cloned().partition(|name| {
@@ -311,6 +354,7 @@ impl Planner<'_> {
             state: StepState::Pending,
             effect: None,
             baseline: None,
+            operation: None,
         });
         self.plan.steps.len() - 1
     }

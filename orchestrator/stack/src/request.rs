@@ -57,6 +57,10 @@ pub enum Verb {
     Stop,
     /// `down`, `rm`, `stack rm` and `stack prune`
     Remove,
+    /// `backup`
+    Backup,
+    /// `restore`
+    Restore,
 }
 
 /// The services that get a spec.

@@ -30,7 +30,7 @@ pub use networks::{ban, encryption, floating, network};
 pub use nodes::node;
 use nodes::{host_ranges, host_volumes};
 use services::{balance, stats, trial};
-pub use services::{credentials, history, job, schedule, service, sleep, stack};
+pub use services::{credentials, history, job, project_data, schedule, service, sleep, stack};
 pub use swarm::{backup_schedule, cluster, problem, receiver, token, writer};
 pub use tasks::task;
 use tasks::{attachment, container, data, image, replacement, sidecar, status, template_values};

@@ -118,6 +118,7 @@ impl Retention {
         );
         own.retain(|snapshot| {
             !kept.contains(snapshot.id.as_str())
+                && !snapshot.is_named()
                 && !record
                     .backups
                     .pinned()

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId};
-use crate::objects::backups::{FoundSnapshot, Purpose};
+use crate::ids::{ClusterId, CopyId, PlanId};
+use crate::objects::backups::{BackupSet, DeploymentStamp, FoundSnapshot, ProjectStamp, Purpose};
 use crate::objects::lineage::{Origin, Timeline};
 use crate::objects::operation::Stamp;
 use crate::objects::writer::Position;
@@ -24,6 +24,15 @@ const BACKUP: &str = "backup";
 const TIMELINE: &str = "timeline";
 /// In nanoseconds since the epoch.
 const TIMELINE_BEGAN: &str = "timeline-began";
+/// The timeline of a named snapshot, whose tag [`TIMELINE`] is only for orchd 0.5.0.
+const REAL_TIMELINE: &str = "real-timeline";
+const PROJECT: &str = "project";
+const DEPLOYMENT: &str = "deployment";
+const DEPLOYMENT_BEGAN: &str = "deployment-began";
+const COMMIT: &str = "commit";
+const SET: &str = "set";
+const SET_VOLUMES: &str = "set-volumes";
+const NAME: &str = "name";
 const STARTED_EMPTY: &str = "started-empty";
 /// A receipt has `size.VOLUME=BYTES` for each volume.
 const SIZE: &str = "size";
@@ -88,11 +97,60 @@ impl Listed {
 
     fn timeline(&self) -> Option<SnapshotTimeline> {
         Some(SnapshotTimeline {
-            id: CopyId::parse(self.value(TIMELINE)?).ok()?,
+            id: CopyId::parse(self.value(REAL_TIMELINE).or(self.value(TIMELINE))?).ok()?,
             began_at: Timestamp::from_nanos(self.value(TIMELINE_BEGAN)?.parse().ok()?),
             started_empty: self.has_tag(STARTED_EMPTY),
         })
     }
+
+    fn project(&self) -> Option<ProjectStamp> {
+        let deployment = || {
+            Some(DeploymentStamp {
+                began_at: Timestamp::from_nanos(self.value(DEPLOYMENT_BEGAN)?.parse().ok()?),
+                number: self.value(DEPLOYMENT)?.parse().ok()?,
+                commit: self.value(COMMIT).map(str::to_owned),
+            })
+        };
+        let set = || {
+            Some(BackupSet {
+                id: PlanId::parse(self.value(SET)?).ok()?,
+                name: self.value(NAME).map(str::to_owned),
+                volumes: self.value(SET_VOLUMES)?.parse().ok()?,
+            })
+        };
+        Some(ProjectStamp {
+            stack: self.value(PROJECT)?.to_owned(),
+            deployment: deployment(),
+            set: set(),
+        })
+    }
+}
+
+fn project_tags(project: &ProjectStamp) -> Vec<String> {
+    let mut tags = vec![format!("{PROJECT}={}", project.stack)];
+    if let Some(deployment) = &project.deployment {
+        tags.push(format!("{DEPLOYMENT}={}", deployment.number));
+        tags.push(format!(
+            "{DEPLOYMENT_BEGAN}={}",
+            deployment.began_at.as_nanos()
+        ));
+        tags.extend(
+            deployment
+                .commit
+                .iter()
+                .map(|hash| format!("{COMMIT}={hash}")),
+        );
+    }
+    if let Some(set) = &project.set {
+        tags.push(format!("{SET}={}", set.id));
+        tags.push(format!("{SET_VOLUMES}={}", set.volumes));
+        tags.extend(set.name.iter().map(|name| format!("{NAME}={name}")));
+    }
+    tags
+}
+
+fn is_named(project: &ProjectStamp) -> bool {
+    project.set.iter().any(|set| set.name.is_some())
 }
 
 /// The host name in a writer's snapshots, which thus depend on no node. orchd 0.5.0 takes the ID
@@ -119,9 +177,18 @@ impl Upload {
     /// The tags of a volume's snapshot.
     pub fn tags(&self, volume: &str, timeline: Option<&Timeline>) -> Vec<String> {
         let mut tags = vec![volume_tag(volume), format!("{BACKUP}={}", self.id)];
+        let project = self.stamp.as_ref().and_then(|of| of.project.as_deref());
+        tags.extend(project.into_iter().flat_map(project_tags));
         if let Some(timeline) = timeline {
-            tags.push(format!("{TIMELINE}={}", timeline.id));
-            tags.push(format!("{TIMELINE_BEGAN}={}", timeline.began_at.as_nanos()));
+            let (mut id, mut began_at) = (&timeline.id, timeline.began_at.as_nanos());
+            if project.is_some_and(is_named) {
+                // orchd 0.5.0 knows no names, but keeps the last snapshot of each timeline. It
+                // restores one of another timeline by default only if that began later.
+                tags.push(format!("{REAL_TIMELINE}={id}"));
+                (id, began_at) = (&self.id, began_at.saturating_add(1));
+            }
+            tags.push(format!("{TIMELINE}={id}"));
+            tags.push(format!("{TIMELINE_BEGAN}={began_at}"));
             tags.extend((timeline.origin == Origin::Empty).then(|| STARTED_EMPTY.to_owned()));
         }
         if let Some(stamp) = &self.stamp {
@@ -182,6 +249,8 @@ pub struct VolumeSnapshot {
     pub purpose: Option<Purpose>,
     /// The other volumes that its backup has saved, even if their snapshots are gone.
     pub companions: BTreeSet<String>,
+    /// `None` outside of projects, and before 0.6.0.
+    pub project: Option<ProjectStamp>,
 }
 
 impl VolumeSnapshot {
@@ -217,11 +286,22 @@ impl VolumeSnapshot {
                     .collect(),
                 purpose: snapshot.value(PURPOSE).and_then(Purpose::parse),
                 companions: companions.map(str::to_owned).collect(),
+                project: snapshot.project(),
             })
         };
         let mut all = Vec::from_iter(listed.iter().filter_map(parse));
         all.sort_by(|a, b| (a.time, &a.id).cmp(&(b.time, &b.id)));
         all
+    }
+
+    /// Whether it belongs to a named backup of a project, which only a user deletes.
+    pub fn is_named(&self) -> bool {
+        self.project.as_ref().is_some_and(is_named)
+    }
+
+    /// The deployment of its project that ran when it was made.
+    pub fn deployment(&self) -> Option<&DeploymentStamp> {
+        self.project.as_ref()?.deployment.as_ref()
     }
 
     /// The ID of its writer.

@@ -116,6 +116,7 @@ impl Repository {
                 writer: writer(line),
                 sequence: self.0.len() as u64 + 1,
                 purpose,
+                project: None,
             }),
             ..Self::upload(time)
         };

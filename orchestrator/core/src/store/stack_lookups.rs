@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use orch_stack::history::Outcome;
 use orch_stack::record::Member;
 
 use super::index;
 use super::kinds::State;
 use crate::ids::{FileId, NetworkId, ServiceId};
+use crate::objects::backups::{DeploymentStamp, ProjectStamp};
 use crate::objects::token::stack_of;
 use crate::objects::{
     HistoryEntry, HistoryKey, Network, Service, ServiceSpec, Stack, StackPlan, StoredFile,
@@ -74,12 +76,37 @@ impl State {
         entries.rev().map(|(_, entry)| entry)
     }
 
+    /// The newest deployment of a stack that has served, or may still do so.
+    pub fn running_deployment(&self, stack: &str) -> Option<&Arc<HistoryEntry>> {
+        self.history(stack).find(|entry| {
+            entry.specs.is_some()
+                || matches!(entry.outcome, Outcome::InProgress | Outcome::Succeeded)
+        })
+    }
+
+    /// What a snapshot of one of a stack's volumes records now.
+    pub fn project_stamp(&self, stack: &str) -> ProjectStamp {
+        let deployment = self.running_deployment(stack).map(|entry| DeploymentStamp {
+            began_at: entry.meta.created_at,
+            number: entry.key.number,
+            commit: entry.origin.commit.clone(),
+        });
+        ProjectStamp {
+            stack: stack.to_owned(),
+            deployment,
+            set: None,
+        }
+    }
+
     /// The specs that rollbacks can return to. Their images and files must stay.
     pub fn restorable_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let kept = self
             .history_entries()
             .filter_map(|entry| entry.specs.as_ref());
-        kept.flat_map(|specs| specs.values())
+        let replaced = self
+            .stacks()
+            .filter_map(|stack| Some(&stack.last_restore.as_ref()?.deployment.as_ref()?.specs));
+        kept.chain(replaced).flat_map(|specs| specs.values())
     }
 
     /// The plans of all stacks that have steps left.

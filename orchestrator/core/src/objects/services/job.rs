@@ -53,6 +53,8 @@ pub enum Hindrance {
     NoLeader,
     /// The job is global, and no host could take a task.
     NoHost,
+    /// A restore kept its project stopped. Level 6.
+    Restore,
 }
 
 impl Runs {

@@ -5,6 +5,7 @@ pub mod credentials;
 mod fencing;
 pub mod history;
 pub mod job;
+pub mod project_data;
 pub mod schedule;
 pub mod service;
 pub mod sleep;

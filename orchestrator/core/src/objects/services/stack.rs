@@ -7,6 +7,7 @@ use orch_stack::record::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{PlanId, TokenId};
+use crate::objects::project_data::{DataInput, LastRestore};
 use crate::objects::token::Rights;
 use crate::objects::{Meta, RegistryCredentials, ServiceSpec};
 
@@ -21,6 +22,27 @@ pub struct Stack {
     pub version: u64,
     /// Its services, and all that it owns.
     pub record: Record,
+    /// What undoes its last restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_restore: Option<Box<LastRestore>>,
+}
+
+impl Stack {
+    /// Whether a restore keeps it stopped.
+    pub fn is_held(&self) -> bool {
+        self.last_restore
+            .as_ref()
+            .is_some_and(|last| last.is_holding)
+    }
+
+    /// Call this when volumes have left the record. The last restore ends with its last volume.
+    pub fn forget_restored_volumes(&mut self) {
+        self.last_restore.take_if(|last| {
+            last.copies
+                .retain(|name, _| self.record.volumes.contains_key(name));
+            last.copies.is_empty()
+        });
+    }
 }
 
 /// The progress of one command.
@@ -52,6 +74,9 @@ pub struct PlanInput {
     pub services: BTreeMap<String, PlannedService>,
     /// For `restart` and `scale`: the deployed specs that those were made from.
     pub originals: BTreeMap<String, ServiceSpec>,
+    /// For `backup` and `restore`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<DataInput>>,
 }
 
 /// A service that a plan deploys.

@@ -1,11 +1,12 @@
 //! What the cluster knows of a volume's backups.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId};
+use crate::ids::{ClusterId, CopyId, PlanId};
 use crate::objects::repository::Location;
 use crate::objects::writer::Position;
 use crate::time::Timestamp;
@@ -116,6 +117,48 @@ impl Purpose {
         let mut all = [Self::Scheduled, Self::First, Self::Command].into_iter();
         all.find(|purpose| purpose.as_str() == text)
     }
+}
+
+/// What a snapshot records about its volume's project. Level 6.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProjectStamp {
+    /// The project's name.
+    pub stack: String,
+    /// The deployment that ran.
+    pub deployment: Option<DeploymentStamp>,
+    /// Set if all of the project's volumes are saved with it.
+    pub set: Option<BackupSet>,
+}
+
+/// An entry of a project's history.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeploymentStamp {
+    /// When it began, which tells it from others that have had its number.
+    pub began_at: Timestamp,
+    /// Its number.
+    pub number: u64,
+    /// The Git commit of its files.
+    pub commit: Option<String>,
+}
+
+impl fmt::Display for DeploymentStamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.commit {
+            Some(commit) => write!(f, "{} (commit {commit})", self.number),
+            None => write!(f, "{}", self.number),
+        }
+    }
+}
+
+/// One backup of a whole project.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSet {
+    /// The ID of its plan.
+    pub id: PlanId,
+    /// With a name, only a user deletes its snapshots.
+    pub name: Option<String>,
+    /// How many volumes it has when it is complete.
+    pub volumes: usize,
 }
 
 /// Says that a volume had the data of a snapshot at some point. The snapshot then counts as made at

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, TaskId};
+use crate::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, PlanId, TaskId};
 use crate::objects::Meta;
-use crate::objects::backups::{Anchor, FoundSnapshot, Purpose};
+use crate::objects::backups::{Anchor, FoundSnapshot, ProjectStamp, Purpose};
 use crate::objects::cloning::Cloning;
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
@@ -222,6 +222,9 @@ pub struct Stamp {
     pub sequence: u64,
     /// Why.
     pub purpose: Purpose,
+    /// Set if its volumes belong to a project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Box<ProjectStamp>>,
 }
 
 /// The parameters of a restore.
@@ -232,6 +235,9 @@ pub struct Restore {
     /// Whether the leader has begun it, so that it ends if the volumes' node returns. Level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_automatic: bool,
+    /// The plan that commits it, together with those of a project's other volumes. Level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<PlanId>,
 }
 
 /// A snapshot to restore.
@@ -437,6 +443,14 @@ impl Operation {
     /// Whether it is an automatic recovery.
     pub fn is_recovery(&self) -> bool {
         matches!(&self.work, Work::Restore(restore) if restore.is_automatic)
+    }
+
+    /// See [`Restore::plan`].
+    pub fn plan(&self) -> Option<&PlanId> {
+        match &self.work {
+            Work::Restore(restore) => restore.plan.as_ref(),
+            Work::Move { .. } | Work::Backup(_) | Work::Check(_) | Work::Clone(_) => None,
+        }
     }
 
     /// Whether no task may run on its volumes.

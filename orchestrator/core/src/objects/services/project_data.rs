@@ -1,0 +1,64 @@
+//! The backups and restores of a whole project. All are of level 6.
+
+use std::collections::BTreeMap;
+
+use orch_stack::Names;
+use orch_stack::history::Origin;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{CopyId, NodeId};
+use crate::objects::ServiceSpec;
+use crate::objects::backups::ProjectStamp;
+
+/// What a plan needs to save or to replace a project's data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataInput {
+    /// What its snapshots record.
+    Backup(ProjectStamp),
+    /// A restore, or the undoing of one.
+    Restore(RestoreInput),
+}
+
+/// The parameters of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreInput {
+    /// The volumes that it replaces.
+    pub volumes: Names,
+    /// Whether they get the copies in [`LastRestore`], and not snapshots.
+    pub is_undo: bool,
+    /// The services that were running when it was accepted.
+    pub running: Names,
+    /// Set if the services return to the specs in the plan's input.
+    pub rollback: Option<Origin>,
+}
+
+/// What the last restore of a project has replaced. Repeating an unfinished one keeps this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastRestore {
+    /// Whether nothing may start. That holds from the first stop until all copies are in place.
+    pub is_holding: bool,
+    /// The former copy of each volume, if it had one.
+    pub copies: BTreeMap<String, Option<ReplacedCopy>>,
+    /// The services that were running.
+    pub running: Names,
+    /// Set if it has rolled the services back.
+    pub deployment: Option<ReplacedDeployment>,
+}
+
+/// A copy that a restore has replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedCopy {
+    /// Its ID.
+    pub id: CopyId,
+    /// Its node.
+    pub node: NodeId,
+}
+
+/// The services as a restore has found them. The history has no specs of a failed deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedDeployment {
+    /// What the history says about a return to them.
+    pub origin: Origin,
+    /// By name, without jobs that run once.
+    pub specs: BTreeMap<String, ServiceSpec>,
+}
