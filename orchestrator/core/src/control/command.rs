@@ -148,6 +148,7 @@ pub fn run(
     if matches!(command, Command::Stack(_)) {
         return run_unrecorded(tx, command, managers);
     }
+    stack::data::check_command(tx, &command)?;
     let before = State::clone(tx);
     let created = run_unrecorded(tx, command, managers)?;
     fixed::check_conflicts(&before, tx)?;

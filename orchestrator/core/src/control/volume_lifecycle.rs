@@ -127,7 +127,7 @@ fn check_name(name: &str) -> Result<(), ControlError> {
 }
 
 /// Both become arguments of programs and parts of paths.
-fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
+pub(super) fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
     if request.new_name.is_some() && !request.companions.is_empty() {
         let reason = "only a single volume can be restored under another name";
         return Err(ControlError::invalid(reason));
@@ -184,7 +184,7 @@ fn adopt(
 }
 
 /// Makes a copy on a node the current one of a single volume.
-fn switch_copy(
+pub(super) fn switch_copy(
     tx: &mut Tx<'_>,
     name: &String,
     node: &Node,

@@ -167,9 +167,11 @@ fn keep_time(tx: &Tx<'_>, service: &mut Arc<Service>, schedule: &Schedule, alarm
         let overlapped = in_time.is_some()
             && schedule.timing.overlap == Overlap::Skip
             && still_works(tx, service);
-        begins = in_time.is_some() && !overlapped;
+        let is_held = tx.project_of(service).is_some_and(|stack| stack.is_held());
+        begins = in_time.is_some() && !overlapped && !is_held;
         let at = in_time.unwrap_or(first);
         let why = match overlapped {
+            _ if is_held => Hindrance::Restore,
             true => Hindrance::Overlap,
             false => Hindrance::NoLeader,
         };

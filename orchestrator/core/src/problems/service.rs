@@ -264,6 +264,7 @@ fn skipped_run(service: &Service) -> Option<Problem> {
         Hindrance::Overlap => "the run before it had not ended",
         Hindrance::NoLeader => "the swarm had no leader",
         Hindrance::NoHost => "no node could run it",
+        Hindrance::Restore => "a restore kept its project stopped",
     };
     Some(Problem::new(Kind::JobRunSkipped, &service.spec.name, detail).after_minutes(15))
 }

@@ -69,6 +69,14 @@ impl PlanRunner {
             .filter_map(|change| change.new);
         self.progressed
             .extend(plans.map(|stored| stored.stack.clone()));
+        if state.changed_volumes(before).next().is_some()
+            || state.changed_operations(before).next().is_some()
+        {
+            let inputs = state.plan_inputs().filter(|input| input.data.is_some());
+            let plans = inputs.filter_map(|input| state.stack_plan(&input.id));
+            self.progressed
+                .extend(plans.map(|stored| stored.stack.clone()));
+        }
         for task in state
             .changed_tasks(before)
             .filter_map(|change| change.any())
@@ -199,7 +207,9 @@ fn sweep(tx: &mut Tx<'_>) {
         if is_empty && record.kept_configs.is_empty() {
             record.removed = Removed::default();
         }
-        if is_empty && !has_artifacts && record.home.is_none() {
+        let is_needed = !is_empty || has_artifacts || record.home.is_some();
+        stack.forget_restored_volumes();
+        if !is_needed {
             for entry in state.history(&stack.name) {
                 tx.remove(ObjectKey::History(entry.key.clone()));
             }

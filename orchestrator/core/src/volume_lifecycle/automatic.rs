@@ -101,6 +101,7 @@ fn begin(tx: &mut Tx<'_>, group: &Group, failures: Option<&Failures>) -> Result<
     let work = Work::Restore(Restore {
         snapshots,
         is_automatic: true,
+        plan: None,
     });
     let id = CopyId::from_random(tx.random());
     operations::begin(tx, id, work, names, (source, &target));

@@ -8,10 +8,10 @@ use super::new_secrets::check_backup_target;
 use super::repositories::{self, is_being_created};
 use super::{Need, Waits, busy, change, find, history, moves, operations, tracking, unreadable};
 use crate::ids::{CopyId, FileId, NodeId, TaskId};
-use crate::objects::backups::Purpose;
+use crate::objects::backups::{ProjectStamp, Purpose};
 use crate::objects::mount::Mount;
 use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
-use crate::objects::options::volumes::{BACKUP, BackupMethod, REPOSITORY};
+use crate::objects::options::volumes::{BACKUP, BackupMethod, Consistency, REPOSITORY};
 use crate::objects::timetable::Timetable;
 use crate::objects::volume::BackupPlan;
 use crate::objects::{FileKind, Repository, Service, Volume};
@@ -135,6 +135,7 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, waits: &mut Waits)
             names: &together,
             method,
             purpose: Purpose::Scheduled,
+            project: None,
         };
         let error = begin_backup(tx, id, order).err();
         for name in &together {
@@ -221,6 +222,8 @@ pub(super) struct Order<'a> {
     pub names: &'a BTreeSet<String>,
     pub method: BackupMethod,
     pub purpose: Purpose,
+    /// Set for the backup of a whole project.
+    pub project: Option<ProjectStamp>,
 }
 
 pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Result<(), String> {
@@ -229,6 +232,7 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
         names,
         method,
         purpose,
+        project,
     } = order;
     if tx.is_rehearsal() {
         return Err("this cluster is a rehearsal, which writes to no repository".to_owned());
@@ -237,11 +241,19 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
         return Err("it has driver options, so its data is outside of the engine".to_owned());
     }
     let secret = find_repository(tx, &method.repository)?;
-    let stamp = history::stamp(tx, purpose).ok_or("there is no cluster")?;
+    let project = project.or_else(|| {
+        let stack = users(tx, volume).find_map(|service| tx.project_of(service))?;
+        Some(tx.project_stamp(&stack.name))
+    });
+    let stamp = history::stamp(tx, purpose, project).ok_or("there is no cluster")?;
+    let hooks = match method.consistency {
+        Consistency::Hook => hooks(tx, names)?,
+        Consistency::Pause | Consistency::Stop | Consistency::None => BTreeMap::new(),
+    };
     let backup = Backup {
         must_exist: repositories::is_known(tx, &secret),
         secret,
-        hooks: hooks(tx, names)?,
+        hooks,
         writer: stamp.writer.id().clone(),
         stamp: Some(stamp),
         method,
@@ -253,7 +265,10 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
 }
 
 /// For each service with a hook, one task that mounts one of the volumes.
-fn hooks(state: &State, names: &BTreeSet<String>) -> Result<BTreeMap<TaskId, String>, String> {
+pub(super) fn hooks(
+    state: &State,
+    names: &BTreeSet<String>,
+) -> Result<BTreeMap<TaskId, String>, String> {
     let volumes = names.iter().filter_map(|name| state.volume(name));
     let mut hooks = BTreeMap::new();
     for service in volumes.flat_map(|volume| users(state, volume)) {
@@ -297,6 +312,7 @@ pub(super) fn back_up(
         names: &together,
         method,
         purpose: Purpose::Command,
+        project: None,
     };
     refusal
         .map_or_else(|| begin_backup(tx, id, order), Err)
@@ -330,7 +346,7 @@ fn named_choices(
 }
 
 /// Gives a volume a record, with the services that mount it: they decide about its node.
-fn track_for_restore(tx: &mut Tx<'_>, name: &String) {
+pub(super) fn track_for_restore(tx: &mut Tx<'_>, name: &String) {
     if tx.volume(name).is_none() {
         tracking::ensure_record(tx, name);
         let units = tx.tasks_mounting(name).map(|task| Unit::of(task));
@@ -343,7 +359,7 @@ fn track_for_restore(tx: &mut Tx<'_>, name: &String) {
 }
 
 /// The node on which a restore of these volumes must stop the tasks.
-fn restore_source<'a>(
+pub(super) fn restore_source<'a>(
     state: &State,
     names: impl Iterator<Item = &'a String>,
 ) -> Result<Option<NodeId>, String> {
@@ -419,13 +435,14 @@ pub(super) fn restore(
     let work = Work::Restore(Restore {
         snapshots,
         is_automatic: false,
+        plan: None,
     });
     operations::begin(tx, id, work, names, (source, &target));
     Ok(())
 }
 
 /// The node `to`, or else the one with the rest of the group, the volume's own, or the best one.
-fn restore_target(
+pub(super) fn restore_target(
     tx: &Tx<'_>,
     volume: &Volume,
     group: &Group,

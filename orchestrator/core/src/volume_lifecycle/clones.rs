@@ -211,6 +211,7 @@ fn begin_restore(
     let work = Work::Restore(Restore {
         snapshots,
         is_automatic: false,
+        plan: None,
     });
     operations::begin(
         tx,

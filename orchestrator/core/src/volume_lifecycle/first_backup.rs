@@ -192,6 +192,7 @@ fn save(tx: &mut Tx<'_>, volume: &Volume, waits: &mut Waits) -> Result<(), Strin
         names: &names,
         method,
         purpose: Purpose::First,
+        project: None,
     };
     let id = CopyId::from_random(tx.random());
     backups::begin_backup(tx, id, order)

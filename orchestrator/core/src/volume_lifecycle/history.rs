@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{backups, change, repositories};
-use crate::objects::backups::{Anchor, FirstStep, FoundSnapshot, Purpose, Snapshot};
+use crate::objects::backups::{Anchor, FirstStep, FoundSnapshot, ProjectStamp, Purpose, Snapshot};
 use crate::objects::lineage::Origin;
 use crate::objects::operation::{
     Fetched, OperationKind, RestoreRequest, SnapshotChoice, Stamp, Work,
@@ -30,11 +30,16 @@ fn position(state: &State) -> Option<Position> {
 }
 
 /// The stamp of a backup that begins now.
-pub(super) fn stamp(state: &State, purpose: Purpose) -> Option<Stamp> {
+pub(super) fn stamp(
+    state: &State,
+    purpose: Purpose,
+    project: Option<ProjectStamp>,
+) -> Option<Stamp> {
     Some(Stamp {
         writer: state.cluster()?.writer(),
         sequence: position(state).map_or(0, |position| position.sequence),
         purpose,
+        project: project.map(Box::new),
     })
 }
 

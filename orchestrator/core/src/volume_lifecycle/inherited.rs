@@ -19,7 +19,7 @@ pub struct Selection<'a> {
     pub confirmed: Option<&'a BTreeSet<String>>,
 }
 
-/// The selected snapshots, except those that a restore would take or needs.
+/// The selected snapshots, except named ones and those that a restore would take or needs.
 pub fn removable<'a>(
     state: &State,
     catalog: &'a Catalog,
@@ -60,6 +60,7 @@ pub fn removable<'a>(
                 && selection
                     .confirmed
                     .is_none_or(|ids| ids.contains(&snapshot.id))
+                && !snapshot.is_named()
                 && default != Some(*snapshot)
                 && !pinned.any(|id| snapshot.id.starts_with(id))
         }));

@@ -14,6 +14,7 @@
 //! | `recovery_plan` | what `volume recover` does with each volume |
 //! | `repositories` | which repositories are known, and which one a volume uses |
 //! | `operations`, `conditions` | the phases, the commit and the abort; when each is due |
+//! | `project` | the backups and restores of a whole project |
 //! | `queue` | users' requests that wait for another operation |
 //! | `recovery` | the best source of a volume that is lost |
 //! | `leases` | the leases of volumes with automatic recovery |
@@ -42,6 +43,7 @@ mod leases;
 mod moves;
 mod new_secrets;
 mod operations;
+pub(crate) mod project;
 mod queue;
 mod rebuild;
 pub mod recovery;
@@ -66,7 +68,7 @@ pub(crate) use leases::change_revocation;
 pub use leases::{LeaseTimer, grants};
 pub(crate) use new_secrets::{check_backup_target, check_new_file};
 pub(crate) use operations::{abort_stuck, other_user};
-pub(crate) use queue::{begin, cancel, enqueue};
+pub(crate) use queue::{begin, cancel, enqueue, withdraw_unrequested_backups};
 pub(crate) use rebuild::distrust_records;
 pub use repositories::{default_repository, named_repositories};
 pub(crate) use tracking::{ensure_record, obstacle, track};

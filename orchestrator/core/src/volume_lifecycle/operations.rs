@@ -120,7 +120,7 @@ pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
             .or_else(|| outage_behind_job(tx, &operation, &tasks));
         if let Some(fault) = fault {
             abort(tx, &operation, Abort::Failed(fault));
-        } else if drain_order::holds_move(tx, &operation, &tasks) {
+        } else if operation.plan().is_some() || drain_order::holds_move(tx, &operation, &tasks) {
             continue;
         } else if is_due {
             enter(tx, &operation, Phase::Stopping);
@@ -135,7 +135,7 @@ pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
     }
 }
 
-fn enter(tx: &mut Tx<'_>, operation: &Operation, phase: Phase) {
+pub(super) fn enter(tx: &mut Tx<'_>, operation: &Operation, phase: Phase) {
     tx.put(Operation {
         phase,
         ..operation.clone()
@@ -203,7 +203,7 @@ fn has_crashed_replica(tx: &Tx<'_>, operation: &Operation) -> bool {
 }
 
 /// Makes the worker's copies the current ones. There is no way back.
-fn commit(tx: &mut Tx<'_>, operation: &Operation) {
+pub(super) fn commit(tx: &mut Tx<'_>, operation: &Operation) {
     let Some(place) = tx.node(&operation.worker).map(|node| VolumeCopy::on(node)) else {
         return;
     };

@@ -27,10 +27,15 @@ fn make_way(tx: &mut Tx<'_>, request: &Request) {
     if let Request::Restore(restore) = request {
         history::pin(tx, restore);
         for name in restore.companions.keys().chain([request.volume()]) {
-            withdraw_backups(tx, name, Purpose::First);
-            withdraw_backups(tx, name, Purpose::Scheduled);
+            withdraw_unrequested_backups(tx, name);
         }
     }
+}
+
+/// Ends the backups of a volume's group that no user has asked for. They are made up later.
+pub(crate) fn withdraw_unrequested_backups(tx: &mut Tx<'_>, name: &String) {
+    withdraw_backups(tx, name, Purpose::First);
+    withdraw_backups(tx, name, Purpose::Scheduled);
 }
 
 fn withdraw_backups(tx: &mut Tx<'_>, name: &String, purpose: Purpose) {

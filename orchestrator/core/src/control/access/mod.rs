@@ -244,7 +244,9 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::StartService(_)
         | Command::Sleep(_)
         | Command::Wake(_)
-        | Command::Stack(StackCommand::Submit(_) | StackCommand::Cancel { .. })
+        | Command::Stack(
+            StackCommand::Submit(_) | StackCommand::Backup(_) | StackCommand::Cancel { .. },
+        )
         | Command::AcceptVolumes { .. }
         | Command::RevertVolumes { .. }
         | Command::RemoveService(_)
@@ -273,6 +275,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
             Role::Admin
         }
         Command::Rebalance(_)
+        | Command::Stack(StackCommand::Restore(_))
         | Command::Volume(_)
         | Command::Address(_)
         | Command::Http(_)
@@ -360,10 +363,11 @@ impl Deployer<'_> {
     /// An operator's plan may be about to change services that the deployer must not touch.
     fn check_cancel(&self, stack: &str, id: &PlanId) -> Verdict {
         self.stack(Some(stack))?;
-        let pending = self
-            .state
-            .stack_plan(id)
-            .map(|stored| stored.plan.pending_services());
+        let plan = self.state.stack_plan(id).map(|stored| &stored.plan);
+        if plan.is_some_and(|plan| plan.is_replacing()) {
+            return Err(needs_operator("Command", "canceling a restore"));
+        }
+        let pending = plan.map(|plan| plan.pending_services());
         let mut services = pending
             .iter()
             .flatten()

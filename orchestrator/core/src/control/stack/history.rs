@@ -28,11 +28,7 @@ const BLAME_PERIOD: Duration = Duration::from_hours(1);
 /// Adds the deployment that is about to begin, unless it neither changes nor retries anything.
 pub(super) fn begin(tx: &mut Tx<'_>, stored: &StackPlan, submission: &Submission, tried: &DryRun) {
     let stack = stored.stack.as_str();
-    if tx.history(stack).next().is_none() && lasting_services(tx, stack).next().is_some() {
-        // The project is older than its history, and needs a way back all the same.
-        let found = next_entry(tx, stack, Origin::default());
-        succeed(tx, found);
-    }
+    add_present_deployment(tx, stack);
     forget_one_shots(tx, stack);
     let last = tx.history(stack).next().cloned();
     let unfinished = last.filter(|last| last.outcome != Outcome::Succeeded);
@@ -41,23 +37,65 @@ pub(super) fn begin(tx: &mut Tx<'_>, stored: &StackPlan, submission: &Submission
     if entry.changes.is_empty() {
         return;
     }
-    if let Some(last) = unfinished.filter(|last| last.outcome != Outcome::InProgress) {
+    let culprit = culprit(tx, submission);
+    add(tx, stored, entry, culprit);
+}
+
+/// Adds the rollback that a restore has just made, unless the project was at that version already.
+pub(super) fn begin_rollback(
+    tx: &mut Tx<'_>,
+    stored: &StackPlan,
+    origin: Origin,
+    changes: BTreeMap<String, BTreeSet<Change>>,
+) {
+    let last = tx.history(&stored.stack).next();
+    if changes.is_empty()
+        && last.is_some_and(|last| last.key.number == origin.rollback_to.unwrap_or_default())
+    {
+        return;
+    }
+    let entry = HistoryEntry {
+        changes,
+        ..next_entry(tx, &stored.stack, origin)
+    };
+    add(tx, stored, entry, None);
+}
+
+/// A project that is older than its history needs a way back all the same.
+pub(super) fn add_present_deployment(tx: &mut Tx<'_>, stack: &str) {
+    if tx.history(stack).next().is_none() && lasting_services(tx, stack).next().is_some() {
+        let found = next_entry(tx, stack, Origin::default());
+        succeed(tx, found);
+    }
+}
+
+fn add(
+    tx: &mut Tx<'_>,
+    stored: &StackPlan,
+    mut entry: HistoryEntry,
+    culprit: Option<(u64, &String)>,
+) {
+    let last = tx.history(&stored.stack).next().cloned();
+    if let Some(last) = last
+        && !matches!(last.outcome, Outcome::Succeeded | Outcome::InProgress)
+    {
         tx.put(HistoryEntry {
             awaited: None,
             ..Arc::unwrap_or_clone(last)
         });
     }
-    revoke_successes(tx, submission);
+    revoke_successes(tx, &entry, culprit);
     entry.plan = Some(stored.id.clone());
     tx.put(entry);
-    prune(tx, stack);
+    prune(tx, &stored.stack);
 }
 
 /// A version can pass its monitoring time, and fail its clients later. Such deployments, and those
 /// that a rollback undoes, must neither displace the good ones nor be the next rollback's default.
-fn revoke_successes(tx: &mut Tx<'_>, next: &Submission) {
-    let successes = tx.history(&next.stack).filter(|entry| entry.is_way_back());
-    let culprit = culprit(tx, next);
+fn revoke_successes(tx: &mut Tx<'_>, next: &HistoryEntry, culprit: Option<(u64, &String)>) {
+    let successes = tx
+        .history(&next.key.stack)
+        .filter(|entry| entry.is_way_back());
     for mut entry in Vec::from_iter(successes.map(|entry| HistoryEntry::clone(entry))) {
         let version = entry.origin.rollback_to.unwrap_or(entry.key.number);
         if next

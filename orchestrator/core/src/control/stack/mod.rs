@@ -2,6 +2,7 @@
 
 mod branch;
 mod changes;
+pub mod data;
 mod failed_job;
 pub(crate) mod history;
 mod record;
@@ -13,6 +14,8 @@ mod teardown;
 use std::collections::BTreeMap;
 
 pub use branch::{Branching, adapt_to_branch, check_data_source};
+use data::{ProjectBackup, ProjectRestore};
+use orch_stack::graph::Graph;
 use orch_stack::history::Origin;
 use orch_stack::labels::{is_of_replica, is_stopped};
 use orch_stack::plan::{Action, Deleted, Effect, Plan};
@@ -46,6 +49,10 @@ const MAX_PLANS: usize = 64;
 pub enum StackCommand {
     /// Makes a plan, and begins it. Returns its id.
     Submit(Box<Submission>),
+    /// Saves all of its data. Returns the id of the plan.
+    Backup(Box<ProjectBackup>),
+    /// Replaces its data. Returns the id of the plan.
+    Restore(Box<ProjectRestore>),
     /// Cancels the steps of a plan that have not begun.
     Cancel {
         /// The name of its stack.
@@ -99,6 +106,8 @@ impl StackCommand {
     pub fn stack(&self) -> &str {
         match self {
             Self::Submit(submission) => &submission.stack,
+            Self::Backup(backup) => &backup.stack,
+            Self::Restore(restore) => &restore.stack,
             Self::Cancel { stack, .. } | Self::ReportDeletion { stack, .. } => stack,
         }
     }
@@ -111,6 +120,7 @@ impl Submission {
         self.actor
             .current(state, now)?
             .authorize_part(state, &self.stack, StackPart::Name)?;
+        data::check_request(state, &self.stack, &self.request.operation)?;
         let mut stored = self.plan(state, PlanId::LOWEST)?;
         let (mut input, mut entropy) = (
             self.input(state, &stored),
@@ -176,6 +186,7 @@ impl Submission {
             rights: self.actor.rights.clone(),
             services: self.services.clone(),
             originals,
+            data: None,
         }
     }
 
@@ -221,9 +232,11 @@ fn naming(service: &str, error: ControlError) -> ControlError {
 pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<String>, ControlError> {
     match command {
         StackCommand::Submit(submission) => return Ok(Some(submit(tx, &submission)?.into())),
+        StackCommand::Backup(backup) => return Ok(Some(backup.begin(tx)?.into())),
+        StackCommand::Restore(restore) => return Ok(Some(restore.begin(tx)?.id.into())),
         StackCommand::Cancel { stack, id } => {
             let mut stored = find_plan(tx, &stack, &id)?;
-            stored.plan.cancel();
+            stored.plan.cancel_on_request();
             advance(tx, stored);
         }
         StackCommand::ReportDeletion { stack, id, deleted } => {
@@ -241,6 +254,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
                         }
                     }
                     stack.record.end_empty_branch();
+                    stack.forget_restored_volumes();
                 }
                 tx.put(stack);
                 stored.plan.end(index, Ok(Some(Effect::Deleted(deleted))));
@@ -288,7 +302,12 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     if tried.verb != Verb::Run {
         history::review(tx, &submission.stack, history::Monitoring::CutShort);
     }
-    make_way(tx, submission, tried)?;
+    make_way(
+        tx,
+        &submission.stack,
+        tried,
+        &submission.request.dependencies,
+    )?;
     if tried.is_deployment() {
         history::begin(tx, &stored, submission, &dry_run);
     }
@@ -305,8 +324,7 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
 }
 
 /// Supersedes the plans that conflict with a `new` one, and limits the number of the others.
-fn make_way(tx: &mut Tx<'_>, submission: &Submission, new: &Plan) -> Result<(), ControlError> {
-    let stack = submission.stack.as_str();
+fn make_way(tx: &mut Tx<'_>, stack: &str, new: &Plan, files: &Graph) -> Result<(), ControlError> {
     let mut older = Vec::from_iter(
         tx.stack_plans()
             .filter(|stored| stored.stack == stack)
@@ -321,7 +339,7 @@ fn make_way(tx: &mut Tx<'_>, submission: &Submission, new: &Plan) -> Result<(), 
     }
     for stored in unfinished {
         let mut stored = StackPlan::clone(&stored);
-        stored.plan.yield_to(new, &submission.request.dependencies);
+        stored.plan.yield_to(new, files);
         advance(tx, stored);
     }
     if tx

@@ -102,11 +102,14 @@ fn stored_stack(state: &State, name: &str) -> Stack {
     }
 }
 
-pub(super) fn store(tx: &mut Tx<'_>, stack: Stack) {
+pub(super) fn store(tx: &mut Tx<'_>, mut stack: Stack) {
     let is_deploying =
         |stored: &Arc<StackPlan>| stored.stack == stack.name && stored.plan.is_deployment();
     if stack.record.services.is_empty() && !tx.unfinished_plans().any(is_deploying) {
         history::forget_specs(tx, &stack.name);
+        if let Some(last) = &mut stack.last_restore {
+            last.deployment = None;
+        }
     }
     if tx.stack(&stack.name).is_none_or(|stored| **stored != stack) {
         tx.put(stack);

@@ -41,9 +41,8 @@ pub struct PreparedRollback {
 impl Rollback {
     /// Fails if the deployment is not kept, or if one of its services cannot be restored.
     pub fn prepare(self, state: &State) -> Result<PreparedRollback, ControlError> {
-        let target = self
-            .target(state)
-            .map_err(ControlError::FailedPrecondition)?;
+        let target =
+            target(state, &self.stack, self.number).map_err(ControlError::FailedPrecondition)?;
         let (number, mut earlier) = (target.key.number, target.specs.clone().unwrap_or_default());
         let (mut services, mut notices) = (BTreeMap::new(), Vec::new());
         let mut missing = Vec::new();
@@ -126,28 +125,32 @@ impl Rollback {
             },
         }
     }
+}
 
-    fn target<'a>(&self, state: &'a State) -> Result<&'a HistoryEntry, String> {
-        let stack = &self.stack;
-        let found = match self.number {
-            Some(number) => state
-                .history(stack)
-                .find(|entry| entry.key.number == number),
-            None => default_target(state, stack),
-        };
-        let reason = match (found, self.number) {
-            (Some(entry), _) if entry.specs.is_some() => return Ok(entry),
-            (_, None) => "it has no earlier deployment to return to".to_owned(),
-            (None, Some(number)) => format!("it has no deployment {number}"),
-            (Some(entry), Some(number)) if entry.outcome == Outcome::Succeeded => format!(
-                "deployment {number} is not among the {RESTORABLE} whose images and files are kept"
-            ),
-            (Some(_), Some(number)) => format!("deployment {number} has not succeeded"),
-        };
-        Err(format!(
-            "cannot roll project {stack} back: {reason}; see \"orchctl stack history {stack}\""
-        ))
-    }
+/// The deployment with this number, or the default one, if a rollback can return to it.
+pub(super) fn target<'a>(
+    state: &'a State,
+    stack: &str,
+    number: Option<u64>,
+) -> Result<&'a HistoryEntry, String> {
+    let found = match number {
+        Some(number) => state
+            .history(stack)
+            .find(|entry| entry.key.number == number),
+        None => default_target(state, stack),
+    };
+    let reason = match (found, number) {
+        (Some(entry), _) if entry.specs.is_some() => return Ok(entry),
+        (_, None) => "it has no earlier deployment to return to".to_owned(),
+        (None, Some(number)) => format!("it has no deployment {number}"),
+        (Some(entry), Some(number)) if entry.outcome == Outcome::Succeeded => format!(
+            "deployment {number} is not among the {RESTORABLE} whose images and files are kept"
+        ),
+        (Some(_), Some(number)) => format!("deployment {number} has not succeeded"),
+    };
+    Err(format!(
+        "cannot roll project {stack} back: {reason}; see \"orchctl stack history {stack}\""
+    ))
 }
 
 /// The last success before the newest deployment, preferably one that differs from that.

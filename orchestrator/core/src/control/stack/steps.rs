@@ -5,12 +5,12 @@ use std::sync::Arc;
 use orch_stack::Names;
 use orch_stack::labels::{HOME_SUFFIX, StopSwitch};
 use orch_stack::plan::{Action, Effect, Kind, StepState};
-use orch_stack::readiness::{Baseline, Failure};
+use orch_stack::readiness::{Baseline, Failure, TaskView};
 use orch_stack::record::Removed;
 use orch_stack::request::Verb;
 
 use super::record::{self, current_stack, record_changes};
-use super::{failed_job, history, restored, teardown};
+use super::{data, failed_job, history, restored, teardown};
 use crate::consensus::Group;
 use crate::control::command::run_unrecorded;
 use crate::control::file::is_restorable;
@@ -48,15 +48,18 @@ pub(crate) fn advance(tx: &mut Tx<'_>, mut stored: StackPlan) {
     };
     let (before, mut begun) = (State::clone(tx), Vec::new());
     for index in 0..stored.plan.steps.len() {
-        if !stored.plan.is_due(index) {
-            continue;
+        let is_due = stored.plan.is_due(index);
+        if is_due {
+            match tx.attempt(|tx| begin(tx, &stored, &input, index)) {
+                Ok(Begun { effect, baseline }) => stored.plan.begin(index, effect, baseline),
+                Err(error) => stored.plan.end(index, Err(Failure::new(error))),
+            }
         }
-        match tx.attempt(|tx| begin(tx, &stored, &input, index)) {
-            Ok(Begun { effect, baseline }) => stored.plan.begin(index, effect, baseline),
-            Err(error) => stored.plan.end(index, Err(Failure::new(error))),
+        if data::follow(tx, &mut stored, &input, index) || is_due {
+            begun.push(index);
         }
-        begun.push(index);
     }
+    data::give_up(tx, &stored);
     if !begun.is_empty() {
         record_changes(tx, &before);
         record_steps(tx, &stored, &begun);
@@ -122,7 +125,10 @@ pub(super) fn begin(
     let service = tx.stack_service(stack, &step.name).cloned();
     let mut executor = Executor { tx, actor, stack };
     match (&step.action, service) {
-        (Action::Await(_), _) => Ok(Begun::default()),
+        (
+            Action::Await(_) | Action::Save | Action::Stage | Action::Replace | Action::Install,
+            _,
+        ) => Ok(Begun::default()),
         (Action::Deploy { .. }, service) => {
             let mut planned = input
                 .services
@@ -337,7 +343,7 @@ impl Executor<'_, '_> {
             // The command would wake a sleeping stack.
             update_service(self.tx, &service.id, service.meta.version, spec)?;
             effect = Effect::Changed;
-        } else if view.is_scheduled && cron::still_works(self.tx, service) {
+        } else if view.is_scheduled && view.tasks.iter().any(TaskView::is_live) {
             self.end_run(service.clone());
             effect = Effect::Changed;
         }
