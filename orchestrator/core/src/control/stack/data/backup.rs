@@ -1,0 +1,140 @@
+//! Accepts the backup of a project.
+
+use std::collections::BTreeMap;
+
+use orch_stack::data::check_backup_name;
+use orch_stack::graph::Graph;
+use orch_stack::{Names, planner};
+use serde::{Deserialize, Serialize};
+
+use super::hold;
+use super::survey::{Coverage, survey};
+use crate::control::stack::{advance, current_stack, history, make_way};
+use crate::control::{Actor, Command, ControlError, VolumeCommand};
+use crate::ids::PlanId;
+use crate::objects::backups::{BackupSet, ProjectStamp};
+use crate::objects::project_data::DataInput;
+use crate::objects::{Meta, PlanInput, StackPlan};
+use crate::store::{State, Tx};
+use crate::time::Timestamp;
+use crate::volume_lifecycle::{check_backup_target, default_repository, find_repository, project};
+
+/// A request to save all of a project's data.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ProjectBackup {
+    /// The project's name.
+    pub stack: String,
+    /// With a name, retention spares it.
+    pub name: Option<String>,
+    /// The caller, who must be allowed to back up each volume.
+    pub actor: Actor,
+}
+
+impl ProjectBackup {
+    /// A sentence for each piece of data that it leaves out.
+    pub fn notices(&self, state: &State) -> Vec<String> {
+        let found = survey(state, &current_stack(state, &self.stack)).into_iter();
+        let notices = found.filter_map(|(name, coverage)| match coverage {
+            Coverage::Unused => Some(format!("Leaving out {name}: no task has used it yet")),
+            Coverage::LeftOut(reason) => Some(format!("Leaving out {name}: {reason}")),
+            Coverage::Saved(_) | Coverage::Unprotected => None,
+        });
+        notices.collect()
+    }
+
+    /// Begins it, unless a volume is known to fail. Returns the ID of its plan and of its set.
+    pub(in crate::control::stack) fn begin(&self, tx: &mut Tx<'_>) -> Result<PlanId, ControlError> {
+        if let Some(name) = &self.name {
+            check_backup_name(name).map_err(ControlError::invalid)?;
+        }
+        hold::check(tx, &self.stack)?;
+        let volumes = self.volumes(tx).map_err(|reason| {
+            let stack = &self.stack;
+            ControlError::FailedPrecondition(format!("cannot back up project {stack}: {reason}"))
+        })?;
+        for name in &volumes {
+            authorize(tx, tx.now(), &self.actor, name)?;
+        }
+        let id = PlanId::from_random(tx.random());
+        let plan = planner::plan_backup(&volumes).map_err(ControlError::invalid)?;
+        make_way(tx, &self.stack, &plan, &Graph::default())?;
+        history::add_present_deployment(tx, &self.stack);
+        let stamp = ProjectStamp {
+            set: Some(BackupSet {
+                id: id.clone(),
+                name: self.name.clone(),
+                volumes: volumes.len(),
+            }),
+            ..tx.project_stamp(&self.stack)
+        };
+        tx.put(PlanInput {
+            id: id.clone(),
+            meta: Meta::default(),
+            token: self.actor.token.clone(),
+            rights: self.actor.rights.clone(),
+            services: BTreeMap::new(),
+            originals: BTreeMap::new(),
+            data: Some(Box::new(DataInput::Backup(stamp))),
+        });
+        let stored = StackPlan {
+            id: id.clone(),
+            meta: Meta::default(),
+            stack: self.stack.clone(),
+            plan,
+        };
+        advance(tx, stored);
+        Ok(id)
+    }
+
+    fn volumes(&self, state: &State) -> Result<Names, String> {
+        if state.is_rehearsal() {
+            return Err("this cluster is a rehearsal, which writes to no repository".to_owned());
+        }
+        let (mut volumes, mut unprotected) = (Names::new(), Vec::new());
+        for (name, coverage) in survey(state, &current_stack(state, &self.stack)) {
+            match coverage {
+                Coverage::Saved(repository) => {
+                    find_repository(state, &repository)?;
+                    check_backup_target(state, &repository)?;
+                    if let Some(fault) =
+                        state.volume(&name).and_then(|of| project::fault(state, of))
+                    {
+                        return Err(fault);
+                    }
+                    volumes.insert(name);
+                }
+                Coverage::Unprotected => unprotected.push(name),
+                Coverage::Unused | Coverage::LeftOut(_) => {}
+            }
+        }
+        if !unprotected.is_empty() {
+            return Err(format!(
+                "no repository is set for {}. Deploy it with \"--backup @daily --backup-to \
+                 SECRET\", or give the services whose data needs no backup \"x-orch: {{backup: \
+                 false}}\"",
+                unprotected.join(", ")
+            ));
+        } else if volumes.is_empty() {
+            let notices = self.notices(state).into_iter();
+            let notices = String::from_iter(notices.map(|notice| format!(". {notice}")));
+            return Err(format!("it has no data to save{notices}"));
+        }
+        Ok(volumes)
+    }
+}
+
+/// The caller needs what `volume backup` would need.
+pub(super) fn authorize(
+    state: &State,
+    now: Timestamp,
+    actor: &Actor,
+    name: &String,
+) -> Result<(), ControlError> {
+    let backup = VolumeCommand::Backup {
+        name: name.clone(),
+        repository: state
+            .volume(name)
+            .and_then(|of| default_repository(state, of)),
+    };
+    actor.authorize(state, now, &Command::Volume(backup))
+}

@@ -1,0 +1,279 @@
+//! Carries out the steps that save and replace a project's volumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orch_stack::Names;
+use orch_stack::history::{Change, Origin};
+use orch_stack::plan::{Action, Effect, Step, StepState};
+use orch_stack::readiness::Failure;
+
+use super::backup::authorize;
+use crate::control::stack::{changes, current_stack, history, restored};
+use crate::control::volume_lifecycle::switch_copy;
+use crate::control::{Actor, update_service};
+use crate::ids::CopyId;
+use crate::objects::backups::ProjectStamp;
+use crate::objects::project_data::{
+    DataInput, LastRestore, ReplacedCopy, ReplacedDeployment, RestoreInput,
+};
+use crate::objects::stack::PlannedService;
+use crate::objects::{Operation, PlanInput, Service, StackPlan};
+use crate::store::{State, Tx};
+use crate::volume_binding::describe_operation;
+use crate::volume_lifecycle::{self, project};
+
+/// Whether a step is done, or why it has failed.
+type Progress = Result<bool, String>;
+
+/// Takes a running step about volumes as far as it can go. Returns whether that has ended it.
+pub(in crate::control::stack) fn follow(
+    tx: &mut Tx<'_>,
+    stored: &mut StackPlan,
+    input: &PlanInput,
+    index: usize,
+) -> bool {
+    let step = &stored.plan.steps[index];
+    if step.state != StepState::Running || !step.handles_data() {
+        return false;
+    }
+    let action = step.action.clone();
+    let progress = tx.attempt(|tx| match input.data.as_deref() {
+        Some(DataInput::Backup(stamp)) => save(tx, stored, input, index, stamp),
+        Some(DataInput::Restore(restore)) if action == Action::Stage => stage(tx, stored, restore),
+        Some(DataInput::Restore(restore)) if action == Action::Replace => {
+            replace(tx, stored, input, restore)
+        }
+        Some(DataInput::Restore(restore)) => install(tx, stored, restore),
+        None => Err("the plan lacks its volumes".to_owned()),
+    });
+    let result = match progress {
+        Ok(false) => return false,
+        Ok(true) => Ok(Some(Effect::Changed)),
+        Err(reason) => Err(Failure::new(reason)),
+    };
+    stored.plan.end(index, result);
+    true
+}
+
+/// Discards what a plan has staged, once it can no longer replace the volumes.
+pub(in crate::control::stack) fn give_up(tx: &mut Tx<'_>, stored: &StackPlan) {
+    let is_lost = |step: &Step| {
+        step.action == Action::Replace && step.has_ended() && step.state != StepState::Done
+    };
+    if stored.plan.steps.iter().any(is_lost) {
+        project::abort(tx, &stored.id);
+    }
+}
+
+/// What a running step about volumes is waiting for.
+pub fn describe_wait(state: &State, stored: &StackPlan, index: usize) -> Option<String> {
+    let step = &stored.plan.steps[index];
+    let describe = |operation: &Operation| match &operation.progress {
+        Some(progress) if !progress.message.is_empty() => progress.message.clone(),
+        Some(_) | None => describe_operation(state, operation),
+    };
+    if step.state != StepState::Running || !step.handles_data() {
+        None
+    } else if step.action == Action::Save {
+        let id = step.operation.as_deref().map(CopyId::parse);
+        match id {
+            Some(id) => Some(describe(state.operation(&id.ok()?)?)),
+            None => Some("waiting for its node, or for another operation".to_owned()),
+        }
+    } else {
+        let operations = project::operations_of_plan(state, &stored.id);
+        let slowest = operations.iter().min_by_key(|operation| operation.phase);
+        Some(match slowest {
+            Some(operation) if step.action == Action::Stage => describe(operation),
+            Some(operation) => describe_operation(state, operation),
+            None => "waiting for their nodes".to_owned(),
+        })
+    }
+}
+
+fn save(
+    tx: &mut Tx<'_>,
+    stored: &mut StackPlan,
+    input: &PlanInput,
+    index: usize,
+    stamp: &ProjectStamp,
+) -> Progress {
+    let steps = &mut stored.plan.steps;
+    let name = steps[index].name.clone();
+    if let Some(id) = &steps[index].operation {
+        return outcome(tx, &name, id);
+    }
+    let actor = Actor {
+        token: input.token.clone(),
+        rights: input.rights.clone(),
+    };
+    authorize(tx, tx.now(), &actor, &name).map_err(|error| error.to_string())?;
+    let waiting = steps.iter().filter(|step| step.awaits_operation());
+    let wanted = Names::from_iter(waiting.map(|step| step.name.clone()));
+    if let Some(operation) = project::save(tx, &name, &wanted, stamp)? {
+        for step in steps.iter_mut() {
+            if operation.volumes.contains(&step.name) {
+                step.operation = Some(operation.id.to_string());
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn outcome(state: &State, name: &str, operation: &str) -> Progress {
+    let volume = state.volume_by_name(name).ok_or("it was removed")?;
+    if volume.operation.iter().any(|id| id.as_str() == operation) {
+        return Ok(false);
+    }
+    let mut outcomes = volume.outcome.iter().chain(&volume.earlier_outcomes);
+    match outcomes.find(|outcome| outcome.id.as_str() == operation) {
+        Some(outcome) if outcome.is_success => Ok(true),
+        Some(outcome) => Err(outcome.message.clone()),
+        None => Err("other operations have followed: see \"orchctl volume ls\"".to_owned()),
+    }
+}
+
+/// Ends with the hold, in the log entry that stops the first services.
+fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progress {
+    if !restore.is_undo && !project::is_staged(tx, &stored.id, &restore.volumes)? {
+        return Ok(false);
+    }
+    let mut stack = current_stack(tx, &stored.stack);
+    let earlier = stack.last_restore.take();
+    let mut last = earlier
+        .filter(|last| last.is_holding || restore.is_undo)
+        .unwrap_or_default();
+    last.is_holding = true;
+    last.running.extend(restore.running.iter().cloned());
+    for name in &restore.volumes {
+        let current = tx.volume(name).and_then(|volume| volume.current.as_ref());
+        let copy = current.map(|copy| ReplacedCopy {
+            id: copy.id.clone(),
+            node: copy.place.node.clone(),
+        });
+        last.copies.entry(name.clone()).or_insert(copy);
+    }
+    stack.last_restore = Some(last);
+    tx.put(stack);
+    Ok(true)
+}
+
+/// All volumes and all specs change in one log entry, while the services are stopped.
+fn replace(
+    tx: &mut Tx<'_>,
+    stored: &StackPlan,
+    input: &PlanInput,
+    restore: &RestoreInput,
+) -> Progress {
+    let mut stack = current_stack(tx, &stored.stack);
+    let last = stack.last_restore.as_mut();
+    let last = last.ok_or("its volumes were removed")?;
+    if restore.is_undo {
+        recall_copies(tx, last)?;
+    } else if !project::commit(tx, &stored.id, &restore.volumes)? {
+        return Ok(false);
+    }
+    if let Some(origin) = &restore.rollback {
+        last.deployment
+            .get_or_insert_with(|| present_deployment(tx, &stored.stack));
+        tx.put(stack);
+        let changes = set_specs(tx, &stored.stack, &input.services)?;
+        history::begin_rollback(tx, stored, origin.clone(), changes);
+    }
+    Ok(true)
+}
+
+fn install(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progress {
+    let mut stack = current_stack(tx, &stored.stack);
+    // A repeated restore may name fewer volumes than the one that has failed.
+    let replaced = stack
+        .last_restore
+        .iter()
+        .flat_map(|last| last.copies.keys());
+    if !project::is_installed(tx, &replaced.cloned().collect())? {
+        return Ok(false);
+    }
+    if restore.is_undo {
+        stack.last_restore = None;
+    } else if let Some(last) = &mut stack.last_restore {
+        last.is_holding = false;
+    }
+    tx.put(stack);
+    Ok(true)
+}
+
+fn present_deployment(state: &State, stack: &str) -> ReplacedDeployment {
+    let entry = state.running_deployment(stack);
+    let services = state.stack_services(stack);
+    let lasting = services.filter(|service| !service.runs_once() || service.runs.is_some());
+    ReplacedDeployment {
+        origin: Origin {
+            user: String::new(),
+            commit: entry.and_then(|entry| entry.origin.commit.clone()),
+            rollback_to: entry.map(|entry| entry.key.number),
+        },
+        specs: lasting
+            .map(|service| (service.spec.name.clone(), service.spec.clone()))
+            .collect(),
+    }
+}
+
+/// Makes the copies that a restore has replaced the current ones again.
+pub(super) fn recall_copies(tx: &mut Tx<'_>, last: &LastRestore) -> Result<(), String> {
+    for (name, copy) in &last.copies {
+        volume_lifecycle::ensure_record(tx, name);
+        let current = tx.volume(name).and_then(|volume| volume.current.as_ref());
+        let is_replaced = |copy: &&ReplacedCopy| current.is_none_or(|own| own.id != copy.id);
+        let Some(copy) = copy.as_ref().filter(is_replaced) else {
+            continue;
+        };
+        let node = tx.node(&copy.node).filter(|node| node.provides_volumes());
+        let node = node.cloned().ok_or_else(|| {
+            format!(
+                "the node with the replaced copy of {name} is down: bring it back, or restore a \
+                 backup"
+            )
+        })?;
+        volume_lifecycle::withdraw_unrequested_backups(tx, name);
+        switch_copy(tx, name, &node, Some(copy.id.clone())).map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// Gives services the containers of earlier specs, and leaves them no way back to the present
+/// ones. Returns what that changes.
+pub(super) fn set_specs(
+    tx: &mut Tx<'_>,
+    stack: &str,
+    earlier: &BTreeMap<String, PlannedService>,
+) -> Result<BTreeMap<String, BTreeSet<Change>>, String> {
+    let mut changed = BTreeMap::new();
+    for (name, old) in earlier {
+        let Some(service) = tx.stack_service(stack, name).cloned() else {
+            continue;
+        };
+        let refuse = |reason: String| {
+            format!(
+                "cannot roll {name} back: {reason}. Stop the project, restore only its data, and \
+                 deploy the earlier files"
+            )
+        };
+        let spec = restored::spec(tx, &service, &old.spec).map_err(refuse)?;
+        let found = changes::between(Some(&service.spec), Some(&spec));
+        update_service(tx, &service.id, service.meta.version, spec)
+            .map_err(|error| refuse(error.to_string()))?;
+        // A failing update would bring its stable or its previous spec back.
+        if let Some(updated) = tx.service(&service.id).cloned() {
+            tx.put(Service {
+                previous_spec: None,
+                trial: None,
+                update_status: None,
+                ..Service::clone(&updated)
+            });
+        }
+        if !found.is_empty() {
+            changed.insert(name.clone(), found);
+        }
+    }
+    Ok(changed)
+}
