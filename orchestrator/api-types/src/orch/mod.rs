@@ -19,6 +19,7 @@ mod problem;
 mod service;
 mod sleep;
 mod stack;
+mod stack_data;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -60,6 +61,10 @@ pub use sleep::{Sleep, SleepPhase};
 pub use stack::{
     Deployment, PlanAccepted, PlanRequest, PlanStatus, Preview, PreviewRequest, RollbackAccepted,
     RollbackRequest, ServicePreview, Stack,
+};
+pub use stack_data::{
+    RestoredVolume, SavedDeployment, StackBackup, StackBackupRequest, StackBackups,
+    StackRestorePreview, StackRestoreRequest,
 };
 pub use usage::{Fit, Forecast, NodeMemory, NodeUsage, ServiceUsage, TaskMemory, TaskUsage, Usage};
 pub use volume::{

@@ -26,6 +26,9 @@ pub struct Stack {
     pub pending_services: Names,
     /// Whether nodes are deleting volumes of it. No service can get these meanwhile.
     pub is_deleting: bool,
+    /// Why a restore keeps it from starting, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
 }
 
 /// The body of `POST /orch/stacks/{name}/plans`.

@@ -30,6 +30,7 @@ pub fn status(state: &Store, service: &Service) -> Option<Value> {
             Hindrance::Overlap => "the previous run was still active",
             Hindrance::NoLeader => "the swarm had no leader within its window",
             Hindrance::NoHost => "no node could accept a task",
+            Hindrance::Restore => "a restore kept its project stopped: repeat or undo that",
         };
         json!({ "At": rfc3339(left_out.at), "Why": why })
     });

@@ -95,6 +95,11 @@ pub(super) const ROUTES: &[Route] = &[
 
     read("GET /orch/stacks/{name}/volumes", Deployer, "volume.list").of(Stack),
     change("DELETE /orch/stacks/{name}/volumes", Deployer, "volume.remove").of(Stack),
+    change("POST /orch/stacks/{name}/backups", Deployer, "stack.backup").of(Stack),
+    read("GET /orch/stacks/{name}/backups", Operator, "volume.snapshots"),
+    change("DELETE /orch/stacks/{name}/backups/{id}", Admin, "stack.remove-backup"),
+    read("POST /orch/stacks/{name}/restore/preview", Operator, "stack.restore"),
+    change("POST /orch/stacks/{name}/restore", Operator, "stack.restore"),
     read("GET /orch/volumes", Deployer, "volume.list"),
     read("GET /orch/volume-recovery", Operator, "volume.list"),
     read("GET /orch/volumes/{name}", Deployer, "volume.inspect"),

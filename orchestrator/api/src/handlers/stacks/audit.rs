@@ -75,7 +75,13 @@ fn part(before: &State, after: &State, step: &Step) -> Option<Change> {
             change.objects = names.iter().cloned().collect();
             "volume.remove"
         }
-        Action::Await(_) | Action::ForgetData | Action::ForgetProject => return None,
+        Action::Await(_)
+        | Action::ForgetData
+        | Action::ForgetProject
+        | Action::Save
+        | Action::Stage
+        | Action::Replace
+        | Action::Install => return None,
     });
     Some(change)
 }

@@ -14,7 +14,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api_types::orch::{self, PlanAccepted, PlanRequest, PlanStatus};
-use orch_core::control::stack::{StackCommand, Submission, current_stack, find_plan};
+use orch_core::control::stack::{StackCommand, Submission, current_stack, data, find_plan};
 use orch_core::control::{self, Command, ControlError};
 use orch_core::ids::PlanId;
 use orch_core::objects::Labels;
@@ -74,6 +74,7 @@ async fn inspect(State(api): State<Api>, Path(name): Path) -> Result<Json<orch::
             .collect(),
         plans: plans().map(|stored| stored.id.to_string()).collect(),
         is_deleting: state.volumes_being_deleted(&name).count() > 0,
+        hold: data::hold_reason(&state, &name),
         name: stack.name,
         version: stack.version,
         record: stack.record,
@@ -206,6 +207,8 @@ async fn progress(State(api): State<Api>, path: PlanPath) -> Result<Json<PlanSta
             && let Readiness::Waiting(wait) = judge(&view, &stored.plan.baseline(index), goal)
         {
             waits.insert(index, wait.message);
+        } else if let Some(wait) = data::describe_wait(&state, &stored, index) {
+            waits.insert(index, wait);
         }
     }
     Ok(Json(PlanStatus {

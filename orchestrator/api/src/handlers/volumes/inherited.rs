@@ -8,13 +8,14 @@ use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch;
 use orch_core::objects::Repository;
-use orch_core::volume_lifecycle::defaults::find_writer;
+use orch_core::snapshots::VolumeSnapshot;
+use orch_core::volume_lifecycle::defaults::{Contents, find_writer};
 use orch_core::volume_lifecycle::inherited::{Selection, removable};
 use orch_core::volume_lifecycle::read_repository;
 use orchd_node::restic::{Restic, UnusedData};
 use serde::{Deserialize, Serialize};
 
-use super::snapshots::read_all;
+use super::snapshots::{Readings, read_all};
 use crate::context::Api;
 use crate::convert::snapshots::row;
 use crate::error::ApiError;
@@ -70,35 +71,49 @@ pub(super) async fn prune(
             confirmed: (!is_dry_run).then_some(&ids),
         };
         let doomed = removable(&state, &contents.catalog, &selection).map_err(refuse)?;
-        let repository = read_repository(&state, &contents.secret).map_err(refuse)?;
-        let deletion = Deletion {
-            variables: repository.variables().clone(),
-            ids: contents.catalog.with_receipts(&doomed),
-        };
-        let rows = Vec::from_iter(
-            doomed
-                .iter()
-                .map(|snapshot| row(&state, contents, snapshot)),
-        );
-        plans.push((&contents.secret, deletion, rows));
+        plans.push((contents, doomed));
     }
     let mut deleted = orch::VolumeSnapshots::default();
-    for (secret, deletion, rows) in plans {
-        let result = match readings.readers.get(secret) {
-            _ if is_dry_run || rows.is_empty() => Ok(()),
-            Some(node) => call::post(&manager, node, NODE_PATH, &deletion).await,
-            None => forget_here(State(api.clone()), Json(deletion))
-                .await
-                .map(drop),
-        };
-        match result {
-            Ok(()) => deleted.snapshots.extend(rows),
-            Err(error) => deleted.errors.push(format!(
-                "cannot delete all snapshots in the repository of secret {secret}: {error}"
-            )),
+    for (contents, doomed) in plans {
+        if !is_dry_run && let Err(error) = forget(&api, &readings, contents, &doomed).await {
+            deleted.errors.push(error.to_string());
+            continue;
         }
+        let rows = doomed
+            .iter()
+            .map(|snapshot| row(&state, contents, snapshot));
+        deleted.snapshots.extend(rows);
     }
     Ok(Json(deleted))
+}
+
+/// Deletes snapshots, on the node that has read their repository.
+pub(super) async fn forget(
+    api: &Api,
+    readings: &Readings,
+    contents: &Contents,
+    doomed: &[&VolumeSnapshot],
+) -> Result<(), ApiError> {
+    if doomed.is_empty() {
+        return Ok(());
+    }
+    let (manager, secret) = (api.manager()?, &contents.secret);
+    let repository = read_repository(&manager.state(), secret).map_err(ApiError::bad_request)?;
+    let deletion = Deletion {
+        variables: repository.variables().clone(),
+        ids: contents.catalog.with_receipts(doomed),
+    };
+    let result = match readings.readers.get(secret) {
+        Some(node) => call::post(&manager, node, NODE_PATH, &deletion).await,
+        None => forget_here(State(api.clone()), Json(deletion))
+            .await
+            .map(drop),
+    };
+    result.map_err(|error| {
+        ApiError::unavailable(format!(
+            "cannot delete all snapshots in the repository of secret {secret}: {error}"
+        ))
+    })
 }
 
 /// Responds at [`NODE_PATH`].

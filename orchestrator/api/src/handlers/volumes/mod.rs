@@ -4,6 +4,7 @@ mod claims;
 mod here;
 mod inherited;
 mod paused;
+mod project;
 mod recovery;
 mod removal;
 pub mod snapshots;
@@ -40,7 +41,7 @@ use crate::wire::extract::{Params, Path};
 const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub fn routes() -> Router<Api> {
-    let mut router = Router::new()
+    let mut router = project::routes()
         .route("/orch/services/{id}/volumes/accept", post(claims::accept))
         .route("/orch/services/{id}/volumes/revert", post(claims::revert))
         .route("/orch/nodes/{id}/volumes/warnings", get(warnings))

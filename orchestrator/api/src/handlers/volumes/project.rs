@@ -1,0 +1,275 @@
+//! `/orch/stacks/{name}/backups` and `restore`: all of a project's volumes at once.
+
+use axum::extract::rejection::PathRejection;
+use axum::extract::{self, State};
+use axum::routing::{delete, post};
+use axum::{Json, Router};
+use orch_api_types::orch::{
+    PlanAccepted, RestoredVolume, SavedDeployment, StackBackup, StackBackupRequest, StackBackups,
+    StackRestorePreview, StackRestoreRequest,
+};
+use orch_core::control::Command;
+use orch_core::control::stack::data::{self, Moment, ProjectBackup, ProjectRestore};
+use orch_core::control::stack::{StackCommand, current_stack};
+use orch_core::objects::backups::DeploymentStamp;
+use orch_core::snapshots::Relation;
+use orch_core::store::State as Store;
+use orch_core::time::Timestamp;
+use orch_stack::data::{RestoreOrder, RestoreSource};
+use orchd_cluster::manager::now;
+use orchd_cluster::rpc::control::Control;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::inherited::forget;
+use super::snapshots::{Readings, read_all, read_named};
+use crate::access::caller::Caller;
+use crate::context::Api;
+use crate::convert::scalar::rfc3339;
+use crate::error::ApiError;
+use crate::wire::extract::{JsonBody, Params, Path};
+
+pub(super) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/orch/stacks/{name}/backups", post(back_up).get(list))
+        .route("/orch/stacks/{name}/backups/{id}", delete(remove))
+        .route("/orch/stacks/{name}/restore/preview", post(preview))
+        .route("/orch/stacks/{name}/restore", post(restore))
+}
+
+fn parse<T: DeserializeOwned>(body: Value) -> Result<T, ApiError> {
+    serde_json::from_value(body)
+        .map_err(|error| ApiError::bad_request(format!("invalid request: {error}")))
+}
+
+async fn back_up(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(stack): Path,
+    JsonBody(body): JsonBody,
+) -> Result<Json<PlanAccepted>, ApiError> {
+    let (manager, request) = (api.manager()?, parse::<StackBackupRequest>(body)?);
+    let backup = ProjectBackup {
+        stack,
+        name: request.name,
+        actor: caller.actor().clone(),
+    };
+    let warnings = backup.notices(&manager.state());
+    let command = Command::Stack(StackCommand::Backup(Box::new(backup)));
+    let id = caller.run(&manager, command).await?.unwrap_or_default();
+    Ok(Json(PlanAccepted { id, warnings }))
+}
+
+/// Reads a project's repositories, or that of a `secret` unless this is empty.
+async fn read(api: &Api, manager: &Control, stack: &str, secret: &str) -> Readings {
+    if !secret.is_empty() {
+        return read_all(api, manager, None, Some(secret)).await;
+    }
+    let named = data::project_repositories(&manager.state(), stack);
+    read_named(api, manager, named).await
+}
+
+/// A repository that cannot be read may have the backup that the user means, or a part of it.
+fn require_all(mut readings: Readings) -> Result<Readings, ApiError> {
+    match readings.errors.pop_first() {
+        Some((_, error)) => Err(ApiError::unavailable(error)),
+        None => Ok(readings),
+    }
+}
+
+fn saved_deployment(stamp: &DeploymentStamp) -> SavedDeployment {
+    SavedDeployment {
+        number: stamp.number,
+        commit: stamp.commit.clone(),
+    }
+}
+
+async fn list(
+    State(api): State<Api>,
+    Path(stack): Path,
+    params: Params,
+) -> Result<Json<StackBackups>, ApiError> {
+    let manager = api.manager()?;
+    let readings = read(&api, &manager, &stack, params.text("repository")).await;
+    let sets = data::sets(&manager.state(), &stack, &readings.repositories);
+    let backups = sets.iter().map(|found| StackBackup {
+        id: found.set.id.to_string(),
+        name: found.set.name.clone(),
+        time: rfc3339(found.time),
+        volumes: found.volumes().into_keys().cloned().collect(),
+        complete: found.is_complete(),
+        deployment: found.deployment.map(saved_deployment),
+        own: found.relation == Relation::Own,
+    });
+    Ok(Json(StackBackups {
+        backups: backups.collect(),
+        errors: readings.errors.values().cloned().collect(),
+    }))
+}
+
+async fn remove(
+    State(api): State<Api>,
+    caller: Caller,
+    path: Result<extract::Path<(String, String)>, PathRejection>,
+    params: Params,
+) -> Result<(), ApiError> {
+    let (stack, id) = path
+        .map_err(|error| ApiError::bad_request(error.body_text()))?
+        .0;
+    caller.change().objects = vec![stack.clone(), id.clone()];
+    let manager = api.manager()?;
+    let readings = require_all(read(&api, &manager, &stack, params.text("repository")).await)?;
+    let state = manager.state();
+    let sets = data::sets(&state, &stack, &readings.repositories);
+    let Some(found) = sets.iter().find(|found| found.set.id.as_str() == id) else {
+        let reason = format!("project {stack} has no backup with the ID {id}");
+        return Err(ApiError::new(http::StatusCode::NOT_FOUND, reason));
+    };
+    found.check_removal(&state).map_err(|reason| {
+        let id = found.short_id();
+        ApiError::bad_request(format!("cannot remove backup {id}: {reason}"))
+    })?;
+    for contents in &readings.repositories {
+        let doomed = found.snapshots_in(&contents.secret);
+        forget(&api, &readings, contents, &doomed).await?;
+    }
+    Ok(())
+}
+
+fn moment(request: &StackRestoreRequest) -> Result<Option<Moment>, ApiError> {
+    match (&request.backup, &request.at, request.undo) {
+        (None, None, true) if !request.with_deployment => Ok(None),
+        (None, None, false) => Ok(Some(Moment::Last)),
+        (Some(name), None, false) => Ok(Some(Moment::Named(name.clone()))),
+        (None, Some(time), false) => {
+            let parsed = time.parse::<jiff::Timestamp>().ok();
+            let nanos = parsed.and_then(|time| u64::try_from(time.as_nanosecond()).ok());
+            let invalid = || ApiError::bad_request(format!("At: invalid time {time:?}"));
+            Ok(Some(Moment::At(Timestamp::from_nanos(
+                nanos.ok_or_else(invalid)?,
+            ))))
+        }
+        _ => Err(ApiError::bad_request(
+            "give only one of Backup, At and Undo, and Undo without WithDeployment",
+        )),
+    }
+}
+
+async fn preview(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(stack): Path,
+    JsonBody(body): JsonBody,
+) -> Result<Json<StackRestorePreview>, ApiError> {
+    let (manager, request) = (api.manager()?, parse::<StackRestoreRequest>(body)?);
+    let (state, mut preview) = if let Some(moment) = moment(&request)? {
+        let readings = require_all(read(&api, &manager, &stack, "").await)?;
+        let state = manager.state();
+        let preview = preview_backup(&state, &stack, &readings, &moment, request.with_deployment)?;
+        (state, preview)
+    } else {
+        let state = manager.state();
+        let preview = preview_undo(&state, &stack);
+        (state, preview)
+    };
+    let restore = restore_of(&caller, stack, preview.order.clone());
+    preview.notices.extend(restore.dry_run(&state, now())?);
+    Ok(Json(preview))
+}
+
+fn preview_backup(
+    state: &Store,
+    stack: &str,
+    readings: &Readings,
+    moment: &Moment,
+    with_deployment: bool,
+) -> Result<StackRestorePreview, ApiError> {
+    let choice = data::choose(
+        state,
+        stack,
+        &readings.repositories,
+        moment,
+        with_deployment,
+    )
+    .map_err(|why| ApiError::bad_request(format!("cannot restore project {stack}: {why}")))?;
+    let volumes = choice
+        .snapshots
+        .iter()
+        .map(|(name, (_, snapshot))| RestoredVolume {
+            name: name.clone(),
+            snapshot: Some(snapshot.id.clone()),
+            time: rfc3339(snapshot.time),
+            deployment: snapshot.deployment().map(saved_deployment),
+        });
+    Ok(StackRestorePreview {
+        volumes: volumes.collect(),
+        deployment: choice.deployment,
+        order: RestoreOrder {
+            version: current_stack(state, stack).version,
+            source: choice.source(),
+        },
+        notices: choice.notices,
+    })
+}
+
+fn preview_undo(state: &Store, name: &str) -> StackRestorePreview {
+    let stack = current_stack(state, name);
+    let last = stack.last_restore.unwrap_or_default();
+    let origin = last.deployment.as_ref().map(|replaced| &replaced.origin);
+    let deployment = origin.and_then(|origin| {
+        Some(SavedDeployment {
+            number: origin.rollback_to?,
+            commit: origin.commit.clone(),
+        })
+    });
+    let volumes = last.copies.iter().filter_map(|(name, copy)| {
+        let (volume, id) = (state.volume(name)?, &copy.as_ref()?.id);
+        let replaced = volume.old_copies.iter().find(|old| old.id == *id)?;
+        Some(RestoredVolume {
+            name: name.clone(),
+            snapshot: None,
+            time: rfc3339(replaced.since),
+            deployment: deployment.clone(),
+        })
+    });
+    StackRestorePreview {
+        volumes: volumes.collect(),
+        deployment: origin.and_then(|origin| origin.rollback_to),
+        notices: Vec::new(),
+        order: RestoreOrder {
+            version: stack.version,
+            source: RestoreSource::Undo,
+        },
+    }
+}
+
+fn restore_of(caller: &Caller, stack: String, order: RestoreOrder) -> ProjectRestore {
+    ProjectRestore {
+        stack,
+        order,
+        actor: caller.actor().clone(),
+        user: caller.identity().name.clone(),
+    }
+}
+
+/// Responds with 409 if the project has changed since the preview.
+async fn restore(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(stack): Path,
+    JsonBody(body): JsonBody,
+) -> Result<Json<PlanAccepted>, ApiError> {
+    let order: RestoreOrder = parse(body)?;
+    match &order.source {
+        RestoreSource::Undo => caller.change().action = Some("stack.undo-restore"),
+        RestoreSource::Backup { deployment, .. } => {
+            caller.change().fields = Vec::from_iter(deployment.map(|_| "Deployment".to_owned()));
+        }
+    }
+    let command = StackCommand::Restore(Box::new(restore_of(&caller, stack, order)));
+    let id = caller.run(&api.manager()?, Command::Stack(command)).await?;
+    Ok(Json(PlanAccepted {
+        id: id.unwrap_or_default(),
+        warnings: Vec::new(),
+    }))
+}
