@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{Cp, HistoryFlags, RollbackTarget};
+use super::{ComposeBackup, ComposeRestore, Cp, HistoryFlags, RollbackTarget};
 use crate::flags::{EnvEntry, FlagError};
 
 /// The verbs that need only the project's name.
@@ -20,6 +20,10 @@ pub enum DeployedCommand {
     History(HistoryFlags),
     /// Return to the images, files and container settings of an earlier deployment
     Rollback(RollbackTarget),
+    /// Back up all of the project's volumes and data directories
+    Backup(ComposeBackup),
+    /// Replace all of the project's data by a backup
+    Restore(ComposeRestore),
     /// View output from the project's tasks
     Logs(ComposeLogs),
     /// Execute a command in a running task

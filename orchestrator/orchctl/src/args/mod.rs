@@ -8,6 +8,7 @@
 mod access;
 mod address;
 mod compose;
+mod compose_data;
 mod compose_deployed;
 mod connection;
 mod context;
@@ -51,6 +52,7 @@ pub use compose::{
     Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeCreate, ComposeDown, ComposePull,
     ComposeRun, ComposeUp, DataFrom, ProjectFlags, ProtectionFlags, Pull, RemovedImages,
 };
+pub use compose_data::{BackupsCommand, ComposeBackup, ComposeRestore};
 pub use compose_deployed::{
     ComposeImages, ComposeLogs, ComposePort, ComposePs, ComposeRm, ComposeWait, DeployedCommand,
     ImagesFormat, Process, Scale, StopTimeout,

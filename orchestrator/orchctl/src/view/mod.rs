@@ -7,6 +7,7 @@ mod file;
 pub mod http;
 mod networking;
 mod processes;
+mod project_data;
 mod services;
 mod stats;
 mod time;
@@ -42,6 +43,9 @@ pub use notify::{RECEIVERS, receiver_rows};
 pub use plan::{planned_changes, problems, reasons, stack_reasons};
 pub use processes::processes;
 pub use project::{PROJECTS, REPLICAS, Replica, is_created, replica_name, task_error};
+pub use project_data::{
+    PROJECT_BACKUPS, RESTORED_VOLUMES, project_backup_row, restored_volume_row,
+};
 pub use schedule::{local_time, schedule_summary};
 pub use service::{mode_name, service_list};
 pub use service_pretty::service_pretty;

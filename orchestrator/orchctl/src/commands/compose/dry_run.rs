@@ -65,7 +65,11 @@ fn print(submission: &Submission, preview: Option<&Preview>) -> Result<()> {
             | Action::Await(_)
             | Action::Stop
             | Action::ForgetData
-            | Action::ForgetProject => {}
+            | Action::ForgetProject
+            | Action::Save
+            | Action::Stage
+            | Action::Replace
+            | Action::Install => {}
         }
     }
     Ok(lines.iter().try_for_each(|line| output::line(line))?)

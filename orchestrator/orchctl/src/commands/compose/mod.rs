@@ -1,6 +1,7 @@
 //! `compose ...`: a Docker Compose project as a stack. [`crate::project`] translates it.
 
 mod attached;
+mod backup;
 mod branch;
 mod build;
 mod check;
@@ -30,6 +31,7 @@ mod plans;
 mod prepare;
 pub mod prune;
 mod replicas;
+mod restore;
 mod run;
 mod safeguards;
 mod secrets;
@@ -146,6 +148,8 @@ async fn on_deployed(
         DeployedCommand::Rollback(args) => {
             history::rollback(&cluster.client, &project()?, &args).await
         }
+        DeployedCommand::Backup(args) => backup::run(&cluster.client, &project()?, &args).await,
+        DeployedCommand::Restore(args) => restore::run(&cluster.client, &project()?, &args).await,
         DeployedCommand::Cp { index, cp } => inspect::cp(cluster, &project()?, index, &cp).await,
         DeployedCommand::Port(args) => inspect::port(cluster, &project()?, &args).await,
         DeployedCommand::Top { services } => {

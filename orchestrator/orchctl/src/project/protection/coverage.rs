@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_common::labels::container::{DEVICES, PRIVILEGED};
 use orch_common::labels::endpoint::PRIMARY;
 use orch_common::labels::volumes::{BACKUP, CONSISTENCY, POLICY, RECOVER_MAX_LOSS, REPOSITORY};
+use orch_stack::labels::NO_BACKUP;
 use serde_json::{Value, json};
 
 use super::Setting;
@@ -236,6 +237,9 @@ impl<'a> Coverage<'a> {
         let member = &self.members[name];
         if member.volumes.is_empty() {
             return;
+        }
+        if member.service.opt_out.backup {
+            keys["deploy"]["labels"][NO_BACKUP] = json!("true");
         }
         let gets_backups = self.backup_obstacle(member).is_none();
         let gets_recovery = self.has_schedule(member)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use orch_api_types::orch::{PlanStatus, StackVolumes};
 use orch_api_types::{Labels, ServiceSpec};
 use orch_stack::Names;
@@ -150,6 +150,9 @@ impl<'a> Executor<'a> {
                 (effect, Some(self.view(step).await?.before_stop()))
             }
             Action::Remove(kind) => (self.remove(*kind, name).await?, None),
+            Action::Save | Action::Stage | Action::Replace | Action::Install => {
+                bail!("only the leader saves and replaces a project's volumes")
+            }
             Action::ForgetProject => (Effect::Unchanged, None),
             Action::ForgetData => {
                 for name in &project.record.kept_configs {

@@ -61,11 +61,19 @@ impl<'a> Report<'a> {
         }
         // One line for each service, with the earliest of its goals.
         let mut waits = Vec::from_iter(status.waits);
-        waits.retain(|(index, _)| self.plan.steps.get(*index).is_some_and(Step::is_wait));
+        waits.retain(|(index, _)| {
+            self.plan
+                .steps
+                .get(*index)
+                .is_some_and(|step| step.is_wait() || step.handles_data())
+        });
         waits.sort_by_key(|(index, _)| self.plan.goal(*index));
         let mut lines = BTreeMap::new();
         for (index, message) in waits {
-            let name = &self.plan.steps[index].name;
+            let name = match self.plan.steps[index].name.as_str() {
+                "" => "volumes",
+                name => name,
+            };
             self.shown_waits.insert(index);
             lines.entry(name).or_insert(format!("{name}: {message}"));
         }
@@ -114,6 +122,8 @@ impl<'a> Report<'a> {
             (Action::Start, _) if self.plan.steps[index].baseline.is_some() => {
                 format!("Starting service {name}")
             }
+            (Action::Save, _) => format!("Saved volume {name}"),
+            (Action::Replace, _) => "Replacing the volumes".to_owned(),
             (Action::Stop, Effect::Changed) => format!("Stopping service {name}"),
             (Action::Remove(Kind::Service), _) if self.plan.recreates(index) => {
                 output::line(&format!(
@@ -150,6 +160,9 @@ impl<'a> Report<'a> {
             Action::Deploy { .. } | Action::Start => format!("service {name}"),
             Action::Stop => format!("cannot stop service {name}"),
             Action::Remove(kind) => format!("cannot remove {} {name}", kind.noun()),
+            Action::Save => format!("the backup is incomplete: cannot save volume {name}"),
+            Action::Stage => "cannot fetch the backup".to_owned(),
+            Action::Replace | Action::Install => "cannot replace the volumes".to_owned(),
             Action::RemoveVolumes(_) | Action::ForgetData | Action::ForgetProject => {
                 "cannot remove all data".to_owned()
             }
@@ -162,7 +175,7 @@ impl<'a> Report<'a> {
             .plan
             .steps
             .iter()
-            .filter(|step| step.state == StepState::Running);
+            .filter(|step| step.state == StepState::Running && !step.handles_data());
         let lines = running.map(|step| {
             let name = &step.name;
             if step.stops_tasks() {
@@ -194,9 +207,12 @@ impl<'a> Report<'a> {
                 errors.push(format!("{}: {}{log}", self.subject(index), failure.message));
             }
         }
+        let is_about_data = self.plan.steps.iter().any(Step::handles_data);
         let is_superseded = self.plan.interruption == Some(Interruption::Superseded);
         if is_superseded {
             errors.push("a newer command for this project has taken over".to_owned());
+        } else if self.plan.interruption.is_none() && !self.plan.has_ended() && is_about_data {
+            errors.push("the cluster continues the command to its end".to_owned());
         } else if errors.is_empty() && (self.plan.interruption.is_some() || !self.plan.has_ended())
         {
             errors.push("the command was canceled".to_owned());
@@ -207,7 +223,7 @@ impl<'a> Report<'a> {
                 skipped.push(&step.name);
             }
         }
-        if !skipped.is_empty() {
+        if !skipped.is_empty() && !is_about_data {
             let what = if self.plan.verb == Verb::Remove {
                 "removed"
             } else {
