@@ -1,11 +1,14 @@
 //! Single commands for a project. [`sequences`] mixes them at random.
 
 mod addresses;
+mod backups;
 mod data_from;
+mod data_world;
 mod events;
 mod history;
 mod migration;
 mod overlaps;
+mod restores;
 mod sequences;
 mod stopped;
 mod teardown;

@@ -1,0 +1,228 @@
+//! `compose backup`, and what a restore then chooses.
+
+use orch_stack::labels::NO_BACKUP;
+
+use super::data_world::{Shop, TO};
+use super::*;
+use crate::control::VolumeCommand;
+use crate::control::stack::data::{Moment, sets};
+use crate::fixture::faults::with_mount;
+use crate::ids::CopyId;
+use crate::objects::mount::MountSource;
+use crate::objects::operation::Work;
+use crate::objects::options::volumes::Consistency;
+use crate::snapshots::{Retention, Rules};
+
+fn named(name: &str) -> Moment {
+    Moment::Named(name.to_owned())
+}
+
+/// The times of the chosen snapshots, and the notices.
+fn chosen(shop: &Shop, moment: &Moment) -> Result<(Vec<u64>, String), String> {
+    shop.with_choice(moment, false, |choice| {
+        let times = choice
+            .snapshots
+            .values()
+            .map(|(_, own)| own.time.as_nanos());
+        (times.collect(), choice.notices.join("\n"))
+    })
+}
+
+#[test]
+fn backup_saves_each_group_at_once_and_outlasts_an_election() {
+    let mut shop = Shop::new();
+    let id = shop.begin_backup("first").unwrap();
+    shop.work(&[0]);
+    shop.world.elect();
+    shop.finish(&id);
+    let contents = shop.contents();
+    let found = sets(&shop.world.bench.state, SHOP, &contents);
+    assert!(found.len() == 1 && found[0].is_complete());
+    assert_eq!(found[0].deployment.unwrap().number, 1);
+    let companions = found[0]
+        .snapshots
+        .iter()
+        .map(|(_, own)| own.companions.len());
+    assert_eq!(Vec::from_iter(companions), [1; 4]);
+}
+
+#[test]
+fn volume_without_a_repository_refuses_the_backup_unless_its_service_opts_out() {
+    let mut shop = Shop::new();
+    let mut cache = with_mount(
+        shop.service("cache", 0),
+        MountSource::bind("/srv".to_owned()),
+    );
+    cache.labels.remove(TO.0);
+    shop.deploy(vec![cache.clone()]);
+    let refusal = shop.begin_backup("").unwrap_err();
+    assert!(
+        refusal.contains("no repository is set for shop_cache.a"),
+        "{refusal}"
+    );
+    assert_eq!(shop.world.bench.state.operations().count(), 0);
+    shop.deploy(vec![with_labels(cache, &[(NO_BACKUP, "true")])]);
+    shop.back_up("");
+    let notices = shop.backup("").notices(&shop.world.bench.state).join("\n");
+    assert!(notices.contains("/srv: it is a host path"), "{notices}");
+    assert!(
+        notices.contains("shop_cache.a: shop_cache opts out"),
+        "{notices}"
+    );
+}
+
+#[test]
+fn stopped_service_is_saved_without_its_hook() {
+    let mut shop = Shop::new();
+    let hook = [
+        ("orch.volumes.consistency", "hook"),
+        ("orch.volumes.backup.hook", "dump"),
+    ];
+    shop.deploy(vec![with_labels(shop.service("db", 0), &hook)]);
+    finish(&mut shop.world, |world| {
+        world.request(Operation::Stop(names(&["db"])), Graph::default())
+    });
+    let id = shop.begin_backup("").unwrap();
+    let mut operations = shop.world.bench.state.operations();
+    assert!(operations.any(|operation| {
+        operation.volumes.contains("shop_db.a")
+            && matches!(&operation.work, Work::Backup(of) if of.method.consistency == Consistency::Pause)
+    }));
+    drop(operations);
+    shop.finish(&id);
+}
+
+#[test]
+fn name_means_its_newest_complete_backup_and_earlier_ones_stay() {
+    let mut shop = Shop::new();
+    let first = shop.back_up("safe");
+    let early = shop.world.bench.now.as_nanos();
+    shop.back_up("safe");
+    let late = shop.world.bench.now.as_nanos();
+    for name in ["safe", "half"] {
+        let id = shop.begin_backup(name).unwrap();
+        shop.work(&[0]);
+        let cancel = VolumeCommand::Cancel("shop_web.a".to_owned());
+        shop.world.run(Command::Volume(cancel)).unwrap();
+        shop.world.settle();
+        assert!(shop.world.plan(&id).has_failed());
+    }
+    let (times, notices) = chosen(&shop, &named("safe")).unwrap();
+    assert_eq!(times, [late; 4]);
+    assert!(notices.contains("several backups"), "{notices}");
+    assert_eq!(
+        chosen(&shop, &named(&first.as_str()[..12])).unwrap().0,
+        [early; 4]
+    );
+    assert!(
+        chosen(&shop, &named("half"))
+            .unwrap_err()
+            .contains("no complete backup")
+    );
+    assert!(
+        shop.begin_backup("a,b")
+            .unwrap_err()
+            .contains("invalid backup name")
+    );
+}
+
+#[test]
+fn retention_spares_a_named_backup_and_its_removal_spares_the_last_one() {
+    let mut shop = Shop::new();
+    shop.back_up("safe");
+    let may_remove = |shop: &Shop| {
+        let (contents, state) = (shop.contents(), &shop.world.bench.state);
+        sets(state, SHOP, &contents)[0].check_removal(state).is_ok()
+    };
+    assert!(!may_remove(&shop));
+    shop.back_up("");
+    shop.world.wait(30 * 24 * 3600);
+    shop.back_up("");
+    assert!(may_remove(&shop));
+    let ([contents], state) = (shop.contents(), &shop.world.bench.state);
+    let all = contents.catalog.of("shop_db.a");
+    let retention = Retention {
+        operation: CopyId::LOWEST,
+        rules: Rules::from([("last".to_owned(), 1)]),
+        latest: all[2].id.clone(),
+        now: all[2].time,
+    };
+    let record = state.volume_by_name("shop_db.a").unwrap();
+    let expired = retention.expired(&contents.catalog, all[0].writer().unwrap(), record);
+    assert_eq!(expired, [&all[1]]);
+
+    // orchd 0.5.0 reads only the tag, and keeps the last snapshot of each timeline.
+    let tagged = |index: usize| {
+        let mut listed = shop.repository.iter();
+        listed
+            .find(|own| own.id == all[index].id)
+            .unwrap()
+            .value("timeline")
+    };
+    assert!(tagged(0) != tagged(1) && tagged(1) == tagged(2));
+    let timeline = |index: usize| &all[index].timeline.as_ref().unwrap().id;
+    assert_eq!(timeline(0), timeline(1));
+}
+
+#[test]
+fn time_takes_each_last_backup_and_names_a_newer_volume_and_deployment() {
+    let mut shop = Shop::new();
+    let before = shop.world.bench.now;
+    shop.back_up("");
+    let then = shop.world.bench.now;
+    shop.world.wait(60);
+    let mut specs = shop.version("v2");
+    specs.push(shop.service("search", 0));
+    shop.deploy(specs);
+    shop.back_up("");
+    let (times, notices) = chosen(&shop, &Moment::At(then)).unwrap();
+    assert_eq!(times, [then.as_nanos(); 4]);
+    for notice in [
+        "shop_search.a keeps its present data",
+        "from deployment 1, but",
+    ] {
+        assert!(notices.contains(notice), "{notices}");
+    }
+    let (times, notices) = chosen(&shop, &Moment::Last).unwrap();
+    assert_eq!((times.len(), notices.as_str()), (6, ""));
+    let refusal = chosen(&shop, &Moment::At(before)).unwrap_err();
+    assert!(refusal.contains("no backup from that time"), "{refusal}");
+}
+
+#[test]
+fn deployer_backs_up_with_the_grant_but_neither_restores_nor_cancels_a_restore() {
+    let mut shop = Shop::new();
+    let mut specs = shop.version("v1");
+    specs
+        .iter_mut()
+        .for_each(|spec| spec.task.placement.constraints.clear());
+    shop.deploy(specs);
+    let operator = shop.world.actor.clone();
+    shop.world.actor.rights = Rights {
+        stacks: [SHOP.to_owned()].into(),
+        ..Rights::of(Role::Deployer)
+    };
+    assert!(
+        shop.begin_backup("ci")
+            .unwrap_err()
+            .contains("--secret offsite")
+    );
+    shop.world
+        .actor
+        .rights
+        .grants
+        .secrets
+        .insert(TO.1.to_owned());
+    shop.back_up("ci");
+    assert!(
+        shop.begin_restore("ci", false)
+            .unwrap_err()
+            .contains("role operator")
+    );
+    let deployer = std::mem::replace(&mut shop.world.actor, operator);
+    let id = shop.begin_restore("ci", false).unwrap();
+    shop.world.actor = deployer;
+    let stack = SHOP.to_owned();
+    let refusal = shop.begin(control::stack::StackCommand::Cancel { stack, id });
+    assert!(refusal.unwrap_err().contains("canceling a restore"));
+}
