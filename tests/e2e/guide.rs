@@ -81,6 +81,8 @@ const PRODUCTION: &str = "production.md";
 pub const BRANCHES: &str = "branches.md";
 /// This page is the scenario of `compose/deployments.rs`.
 pub const DEPLOYMENTS: &str = "deployments.md";
+/// This page is a scenario of `compose/backups.rs`.
+pub const PROJECT_BACKUPS: &str = "project-backups.md";
 /// This page needs hosts behind NAT, which the scenario in `nat.rs` has.
 pub const PROVIDERS: &str = "providers.md";
 /// This page needs Patroni, so `cargo xtask test heavy` plays it.
@@ -205,6 +207,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
             PRODUCTION,
             BRANCHES,
             DEPLOYMENTS,
+            PROJECT_BACKUPS,
             POSTGRES,
             VPN,
             PROVIDERS,

@@ -2,6 +2,7 @@
 //! files and data behave well when nodes come and go.
 
 mod addresses;
+mod backups;
 mod branches;
 mod copies;
 mod data;

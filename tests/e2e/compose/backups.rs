@@ -1,0 +1,80 @@
+//! `compose backup` and `compose restore`, with data on two nodes.
+
+use anyhow::Result;
+use orch_lab::lab::Options;
+use orch_lab::lab::projects::Project;
+use orch_lab::story::stage::contains;
+
+use crate::guide::{self, PROJECT_BACKUPS, reader::Reader};
+use crate::harness::{in_lab_with, in_swarm};
+use crate::volumes::Operator;
+
+/// Prints the migrations that have run, the versions that have started, and both rows.
+const DATA: &str = "echo data: $(orchctl compose exec -T db cat /db/schema) / \
+    $(orchctl compose exec -T app cat /files/starts /anonymous/row /uploads/row) end";
+
+/// Loses the client of a restore, and then one of its staged volumes, while `app` is stopping.
+const FAILED_RESTORE: &str =
+    "orchctl compose restore safe --with-deployment --yes >../restore.log &
+    until grep -q 'Stopping service ledger_app' ../restore.log; do kill -0 $!; sleep 0.1; done
+    kill $!; orchctl volume cancel ledger_db";
+
+fn write_rows(text: &str) -> String {
+    format!("orchctl compose exec -T app sh -c 'echo {text} | tee /anonymous/row >/uploads/row'")
+}
+
+#[test]
+fn bad_migration_is_undone_on_two_nodes_even_after_a_failed_restore() -> Result<()> {
+    in_lab_with(Options::swarm(2), &[], |stage| {
+        let manager = stage.host(1)?;
+        let operator = Operator { stage, manager };
+        let project = Project::copy(manager, "tests/e2e/compose/ledger")?;
+        let says = |script: &str, wanted: &[&str]| {
+            contains(&stage.typed(manager, &project, script)?, wanted)
+        };
+        let repository = manager.state().join("repository");
+        operator.add_repository(&repository.display().to_string(), "")?;
+        says(
+            &format!("orchctl compose up -d; {}", write_rows("good")),
+            &[],
+        )?;
+        says(
+            "orchctl compose backup --name safe",
+            &[
+                "Saved volume ledger_db",
+                "ledger_cache opts out",
+                "is complete",
+            ],
+        )?;
+        says(
+            &format!("VERSION=v2 orchctl compose up -d; {}", write_rows("bad")),
+            &[],
+        )?;
+        says(
+            "! orchctl compose restore safe </dev/null",
+            &["add --with-deployment", "nothing was restored"],
+        )?;
+
+        says(FAILED_RESTORE, &[])?;
+        operator.will_say("orchctl compose -p ledger start", &["restore --undo"])?;
+        says("! orchctl service scale ledger_app=1", &["stays stopped"])?;
+        says(
+            "orchctl compose restore safe --with-deployment --yes",
+            &["ledger_cache keeps its present data", "Restored ledger"],
+        )?;
+        says(DATA, &["data: v1 / v1 v1 good good end"])?;
+        says("orchctl compose restore --undo --yes", &["Undid"])?;
+        says(DATA, &["data: v1 v2 / v1 v2 v2 bad bad end"])?;
+        says(
+            "orchctl audit",
+            &["stack.backup", "stack.restore", "stack.undo-restore"],
+        )
+    })
+}
+
+#[test]
+fn guide_page_about_project_backups_works() -> Result<()> {
+    in_swarm(1, |stage| {
+        guide::play(stage, &Reader::new(stage.cluster.hosts())?, PROJECT_BACKUPS)
+    })
+}
