@@ -363,11 +363,11 @@ impl Deployer<'_> {
     /// An operator's plan may be about to change services that the deployer must not touch.
     fn check_cancel(&self, stack: &str, id: &PlanId) -> Verdict {
         self.stack(Some(stack))?;
-        let plan = self.state.stack_plan(id).map(|stored| &stored.plan);
-        if plan.is_some_and(|plan| plan.is_replacing()) {
+        let stored = self.state.stack_plan(id);
+        if stored.is_some_and(|stored| stored.plan.is_replacing()) {
             return Err(needs_operator("Command", "canceling a restore"));
         }
-        let pending = plan.map(|plan| plan.pending_services());
+        let pending = stored.map(|stored| stored.plan.pending_services());
         let mut services = pending
             .iter()
             .flatten()

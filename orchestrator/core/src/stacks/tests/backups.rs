@@ -86,7 +86,8 @@ fn stopped_service_is_saved_without_its_hook() {
     let mut operations = shop.world.bench.state.operations();
     assert!(operations.any(|operation| {
         operation.volumes.contains("shop_db.a")
-            && matches!(&operation.work, Work::Backup(of) if of.method.consistency == Consistency::Pause)
+            && matches!(&operation.work, Work::Backup(of)
+                if of.method.consistency == Consistency::Pause)
     }));
     drop(operations);
     shop.finish(&id);

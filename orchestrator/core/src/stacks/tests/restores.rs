@@ -11,6 +11,8 @@ use crate::ids::CopyId;
 use crate::objects::Hindrance;
 use crate::objects::node::NodeState;
 use crate::objects::operation::{CopyEvent, VolumeReport};
+use crate::objects::options::placement::FAILOVER;
+use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::task_state::TaskState;
 use crate::volume_lifecycle;
 
@@ -238,10 +240,10 @@ fn node_that_fails_before_the_commit_leaves_all_volumes_as_they_were() {
 fn stopped_newer_and_finished_services_do_not_start() {
     let mut shop = Shop::new();
     shop.back_up("safe");
-    let mut seed = shop.world.spec("seed", 1);
+    let mut seed = with_labels(shop.world.spec("seed", 1), &[(FAILOVER, "always")]);
     seed.task.container.mounts.clear();
-    seed.task.restart = Some(crate::objects::task::RestartPolicy {
-        condition: crate::objects::task::RestartCondition::None,
+    seed.task.restart = Some(RestartPolicy {
+        condition: RestartCondition::None,
         delay: None,
         max_attempts: 0,
         window: None,

@@ -92,8 +92,8 @@ async fn aftermath(client: &Client, project: &str, plan: &str, success: &str) ->
         None
     } else if steps.any(|step| step.action == Action::Install && step.state == StepState::Done) {
         Some(format!(
-            "{success}\nNot all services are running: see \"orchctl why {project}\", and start them \
-             with \"orchctl compose -p {project} start\""
+            "{success}\nNot all services are running: see \"orchctl why {project}\", and start \
+             them with \"orchctl compose -p {project} start\""
         ))
     } else {
         Some(

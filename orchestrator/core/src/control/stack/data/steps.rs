@@ -75,11 +75,12 @@ pub fn describe_wait(state: &State, stored: &StackPlan, index: usize) -> Option<
     if step.state != StepState::Running || !step.handles_data() {
         None
     } else if step.action == Action::Save {
-        let id = step.operation.as_deref().map(CopyId::parse);
-        match id {
-            Some(id) => Some(describe(state.operation(&id.ok()?)?)),
-            None => Some("waiting for its node, or for another operation".to_owned()),
-        }
+        let Some(id) = &step.operation else {
+            return Some("waiting for its node, or for another operation".to_owned());
+        };
+        let operation = state.operation(&CopyId::parse(id).ok()?)?;
+        // The other volumes of that operation would repeat the line.
+        (operation.volumes.first() == Some(&step.name)).then(|| describe(operation))
     } else {
         let operations = project::operations_of_plan(state, &stored.id);
         let slowest = operations.iter().min_by_key(|operation| operation.phase);
