@@ -245,7 +245,9 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::Sleep(_)
         | Command::ForceSleep(_)
         | Command::Wake(_)
-        | Command::Stack(StackCommand::Submit(_) | StackCommand::Cancel { .. })
+        | Command::Stack(
+            StackCommand::Submit(_) | StackCommand::Backup(_) | StackCommand::Cancel { .. },
+        )
         | Command::AcceptVolumes { .. }
         | Command::RevertVolumes { .. }
         | Command::RemoveService(_)
@@ -274,6 +276,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
             Role::Admin
         }
         Command::Rebalance(_)
+        | Command::Stack(StackCommand::Restore(_))
         | Command::Volume(_)
         | Command::Address(_)
         | Command::Http(_)
@@ -361,10 +364,11 @@ impl Deployer<'_> {
     /// An operator's plan may be about to change services that the deployer must not touch.
     fn check_cancel(&self, stack: &str, id: &PlanId) -> Verdict {
         self.stack(Some(stack))?;
-        let pending = self
-            .state
-            .stack_plan(id)
-            .map(|stored| stored.plan.pending_services());
+        let stored = self.state.stack_plan(id);
+        if stored.is_some_and(|stored| stored.plan.is_replacing()) {
+            return Err(needs_operator("Command", "canceling a restore"));
+        }
+        let pending = stored.map(|stored| stored.plan.pending_services());
         let mut services = pending
             .iter()
             .flatten()
