@@ -247,6 +247,11 @@ impl StateDir {
         Ok(())
     }
 
+    /// Whether this host has joined a cluster, even if its membership cannot be read.
+    pub fn is_member(&self) -> bool {
+        self.path.join(MEMBERSHIP).try_exists().unwrap_or(true)
+    }
+
     /// This host's membership, or `None` if it is in no cluster.
     pub(super) fn membership(&self) -> anyhow::Result<Option<StoredMembership>> {
         let path = self.path.join(MEMBERSHIP);

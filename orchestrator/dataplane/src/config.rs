@@ -2,10 +2,8 @@
 
 use std::path::PathBuf;
 
-use orch_ebpf_common::flow::{FLOW_ENTRIES, FRAGMENT_ENTRIES, OPENING_ENTRIES};
-use orch_ebpf_common::service::AFFINITY_ENTRIES;
-
 use crate::data_address::DataAddress;
+use crate::maps::sizes::TableSizes;
 use crate::wireguard::OwnKeys;
 
 /// The settings of a data plane.
@@ -36,42 +34,4 @@ pub struct EncryptionConfig {
     pub program: PathBuf,
     /// The folder for that program's sockets.
     pub run_dir: PathBuf,
-}
-
-/// Numbers of entries in the tables that the programs fill. Their memory is allocated at the start;
-/// a full table drops the entry that was used longest ago. A changed size replaces the tables.
-/// Hosts with many processors have larger tables: at least 256 entries for each processor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TableSizes {
-    /// Established connections, two entries of 192 bytes each.
-    pub flows: u32,
-    /// Connections that are not established yet, two entries of 192 bytes each.
-    pub opening: u32,
-    /// Clients of services with affinity, one entry of 120 bytes each.
-    pub affinity: u32,
-    /// Datagrams in fragments, one entry of 104 bytes each.
-    pub fragments: u32,
-}
-
-impl TableSizes {
-    /// The sizes, by name of the map.
-    pub(crate) fn by_map(&self) -> [(&'static str, u32); 4] {
-        [
-            ("FLOWS", self.flows),
-            ("OPENING", self.opening),
-            ("AFFINITY", self.affinity),
-            ("FRAGMENTS", self.fragments),
-        ]
-    }
-}
-
-impl Default for TableSizes {
-    fn default() -> Self {
-        Self {
-            flows: FLOW_ENTRIES,
-            opening: OPENING_ENTRIES,
-            affinity: AFFINITY_ENTRIES,
-            fragments: FRAGMENT_ENTRIES,
-        }
-    }
 }

@@ -39,6 +39,7 @@ use crate::maps::Maps;
 use crate::maps::diff::repairs;
 use crate::maps::pins::Pins;
 use crate::maps::services::{Names, ServiceNumbers};
+use crate::maps::sizes::TableSizes;
 use crate::maps::tables::Tables;
 use crate::maps::targets::Targets;
 use crate::netlink::{Changes, Netlink};
@@ -56,7 +57,6 @@ pub use barriers::Barriers;
 pub use encryption::EncryptedTunnel;
 pub use leases::lease_clock;
 pub use name_server::NameServer;
-pub use readings::TableFill;
 pub use trial::Trial;
 
 /// The data plane of the network namespace in which it was opened.
@@ -73,6 +73,7 @@ pub struct DataPlane {
     changes: Changes,
     programs: Programs,
     maps: Maps,
+    table_sizes: TableSizes,
     host: HostState,
     encryption: Encryption,
     /// Whether the programs of an earlier daemon took a network for encrypted.
@@ -193,7 +194,9 @@ impl DataPlane {
             netlink,
             changes,
             programs,
+            services: ServiceNumbers::new(maps.counted_services()),
             maps,
+            table_sizes: config.table_sizes,
             host,
             held,
             configured: None,
@@ -203,7 +206,6 @@ impl DataPlane {
             name_server: None,
             lost: BTreeSet::new(),
             led: None,
-            services: ServiceNumbers::default(),
             names: watch::Sender::default(),
             barriers: watch::Sender::default(),
             sends_events: false,

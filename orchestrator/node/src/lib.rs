@@ -12,6 +12,7 @@
 //! | [`host`] | what distinguishes this host from a copy of it |
 //! | [`plugin`] | the network driver that the engine calls |
 //! | [`netplane`] | the owner of the data plane |
+//! | [`tables`] | the sizes of the data plane's tables, and how full they are |
 //! | [`dns`] | DNS questions that the data plane does not answer |
 //! | `challenge` | ACME challenges that the HTTP proxy passes on |
 //! | [`doctor`] | whether tasks reach what they need |
@@ -38,6 +39,7 @@ pub mod options;
 pub mod plugin;
 mod priority;
 pub mod sockets;
+pub mod tables;
 mod task_socket;
 pub mod templates;
 pub mod usage;

@@ -12,7 +12,7 @@ use clap::builder::RangedI64ValueParser;
 use clap::{ArgGroup, Parser, Subcommand, ValueEnum};
 use orch_core::objects::token::Role;
 use orch_dataplane::TableSizes;
-use orch_units::parse_duration;
+use orch_units::{parse_duration, parse_size};
 use orchd_standin::protocol;
 
 /// Container orchestrator daemon with a Docker Swarm compatible API and an eBPF data plane.
@@ -79,22 +79,26 @@ pub struct Options {
     /// Directory on a BPF file system for pinned maps and links
     #[arg(long, value_name = "DIR", default_value = "/sys/fs/bpf/orch")]
     pub bpf_dir: PathBuf,
-    /// Size of the connection tracking table; two entries per connection, 192 bytes each
-    #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().flows,
-        value_parser = table_size())]
-    pub flow_table_size: u32,
-    /// Size of the table for connections that are not yet established, counted as above
-    #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().opening,
-        value_parser = table_size())]
-    pub opening_table_size: u32,
-    /// Size of the session affinity table; one entry per client, 120 bytes each
-    #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().affinity,
-        value_parser = table_size())]
-    pub affinity_table_size: u32,
-    /// Size of the fragment tracking table; one entry per datagram, 104 bytes each
-    #[arg(long, value_name = "ENTRIES", default_value_t = TableSizes::default().fragments,
-        value_parser = table_size())]
-    pub fragment_table_size: u32,
+    /// Size the BPF tables for a node with this much memory, from 1g to 8g [default: this node's
+    /// memory; 8g if it joined before version 0.6.0]
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    pub size_tables_for: Option<u64>,
+    /// Size of the connection tracking table; two entries per connection, 192 bytes each [default:
+    /// 32768 to 262144, by memory]
+    #[arg(long, value_name = "ENTRIES", value_parser = table_size())]
+    pub flow_table_size: Option<u32>,
+    /// Size of the table for connections that are not yet established, counted as above [default:
+    /// 8192 to 65536, by memory]
+    #[arg(long, value_name = "ENTRIES", value_parser = table_size())]
+    pub opening_table_size: Option<u32>,
+    /// Size of the session affinity table; one entry per client, 120 bytes each [default: 8192 to
+    /// 65536, by memory]
+    #[arg(long, value_name = "ENTRIES", value_parser = table_size())]
+    pub affinity_table_size: Option<u32>,
+    /// Size of the fragment tracking table; one entry per datagram, 104 bytes each [default: 1024
+    /// to 8192, by memory]
+    #[arg(long, value_name = "ENTRIES", value_parser = table_size())]
+    pub fragment_table_size: Option<u32>,
     /// Time unit for leader elections and failure detection; use the same value on all nodes. The
     /// election timeout is 15 to 30 ticks. Increase it for slow machines or high-latency links
     #[arg(long, value_name = "DURATION", default_value = "50ms", value_parser = parse_tick)]
@@ -219,9 +223,10 @@ impl Options {
         ))
     }
 
-    /// The sizes of the data plane's tables.
+    /// What the flags say about the sizes of the data plane's tables.
     pub fn table_sizes(&self) -> TableSizes {
         TableSizes {
+            memory: self.size_tables_for,
             flows: self.flow_table_size,
             opening: self.opening_table_size,
             affinity: self.affinity_table_size,
@@ -244,6 +249,12 @@ impl Options {
 /// the memory of all entries at once.
 fn table_size() -> RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1 << 10..=1 << 24)
+}
+
+/// A number without a unit would be bytes, and silently give the smallest tables.
+fn parse_memory(text: &str) -> Result<u64, String> {
+    let memory = parse_size(text).filter(|bytes| *bytes >= 1 << 30);
+    memory.ok_or_else(|| "expected a size of at least 1g, such as 4g".to_owned())
 }
 
 /// Reads a time between what a scheduler can keep and what users would wait for.
@@ -380,7 +391,10 @@ mod tests {
         };
         assert_eq!(sizes(&[]).unwrap(), TableSizes::default());
         let small = sizes(&["--flow-table-size", "4096"]).unwrap();
-        assert_eq!((small.flows, small.opening), (4096, 65536));
+        assert_eq!((small.flows, small.opening), (Some(4096), None));
+        let memory = |text| sizes(&["--size-tables-for", text]).map(|sizes| sizes.memory);
+        assert_eq!(memory("2g").unwrap(), Some(2 << 30));
+        assert!(memory("2").is_err() && memory("much").is_err());
         assert!(sizes(&["--flow-table-size", "0"]).is_err());
         assert!(sizes(&["--opening-table-size", "99999999"]).is_err());
     }

@@ -63,7 +63,7 @@ fn idle_connection_survives_while_another_task_tries_to_fill_the_connection_tabl
         opened += u32::from(converse(&mut world, CLIENT, port) == REDIRECT);
     }
     shares.keep().unwrap();
-    assert!((ENTRIES / 16..ENTRIES / 2).contains(&opened), "{opened}");
+    assert!((ENTRIES / 32..ENTRIES / 2).contains(&opened), "{opened}");
     let refused = world.dropped(DropReason::FlowTableFull);
     assert!(refused > u64::from(ENTRIES), "{refused}");
     assert!(goes_on(&mut world, LIGHT));

@@ -128,6 +128,7 @@ pub async fn doctor(
     let port = role.data_path_port;
     let mut checks = preflight::checks(api.daemon.options(), role).await?;
     checks.extend(preflight::membership(&api.daemon.membership()));
+    checks.push(doctor::table_sizes(api.daemon.options(), api.daemon.plane().as_ref()).await);
     let loops = orchd_loops::statuses();
     checks.push(internal_errors(&loops));
     checks.extend(hanging_loops(&loops));

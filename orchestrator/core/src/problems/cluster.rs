@@ -40,6 +40,7 @@ pub fn of_node(node: &Node, reports: &Reports) -> Vec<Problem> {
         of_disk(node, reports),
         refusal.map(|refusal| Problem::new(Kind::CertificateNotRenewed, name, refusal)),
         of_loops(node, reports),
+        of_tables(node, reports),
     ];
     found.into_iter().flatten().collect()
 }
@@ -56,6 +57,15 @@ fn of_loops(node: &Node, reports: &Reports) -> Option<Problem> {
     let faults = Vec::from_iter(faults).join(", ");
     let detail = format!("{faults}; that node's log and doctor say more");
     Some(Problem::new(Kind::LoopFailing, node.name(), detail).at_once())
+}
+
+fn of_tables(node: &Node, reports: &Reports) -> Option<Problem> {
+    let tables = &reports.get(&node.id)?.sample.full_tables;
+    if tables.is_empty() || !node.may_serve() {
+        return None;
+    }
+    let detail = Vec::from_iter(tables.iter().map(ToString::to_string)).join("; ");
+    Some(Problem::new(Kind::TableFilling, node.name(), detail))
 }
 
 fn of_disk(node: &Node, reports: &Reports) -> Option<Problem> {

@@ -18,7 +18,7 @@ use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::{Rights, Role, STACK};
 use crate::objects::{Cause, Meta, Task, Token, Volume};
 use crate::task_state::TaskState;
-use crate::usage::{Fill, NodeSample, Report};
+use crate::usage::{Fill, FullTable, NodeSample, Report};
 
 fn found(bench: &Bench) -> Vec<Problem> {
     all(&bench.state, &Reports::new(), bench.now)
@@ -167,6 +167,35 @@ fn disk_is_a_problem_before_it_is_full() {
         let reports = Reports::unit(bench.node(0), Arc::new(report));
         assert_eq!(all(&bench.state, &reports, bench.now).len(), problems);
     }
+}
+
+#[test]
+fn nearly_full_table_is_a_problem_that_names_its_flag() {
+    let fill = |used| Fill { used, total: 100 };
+    assert!(!FullTable::is_reached_by(fill(79)) && FullTable::is_reached_by(fill(80)));
+    let bench = Bench::with_nodes(1);
+    let table = |name: &str, flag: Option<&str>| FullTable {
+        name: name.to_owned(),
+        fill: fill(85),
+        flag: flag.map(str::to_owned),
+    };
+    let full_tables = vec![table("flows", Some("--size")), table("names", None)];
+    let report = Report {
+        at: bench.now,
+        sample: NodeSample {
+            full_tables,
+            ..NodeSample::default()
+        },
+        other_memory: 0,
+    };
+    let reports = Reports::unit(bench.node(0), Arc::new(report));
+    let problems = all(&bench.state, &reports, bench.now);
+    assert_eq!(problems[0].key.kind, Kind::TableFilling);
+    assert_eq!(
+        problems[0].detail,
+        "table \"flows\" holds 85 of 100 entries, so restart orchd with a larger --size; \
+         table \"names\" holds 85 of 100 entries, which is a fixed limit"
+    );
 }
 
 #[test]

@@ -104,15 +104,17 @@ fn copy<K: Pod, V: Pod>(
     for (key, value) in entries {
         match target.insert(key, value, u64::from(BPF_NOEXIST)) {
             Ok(()) => copied += 1,
-            Err(error) if is_there(&error) => {}
+            Err(error) if is_skipped(&error) => {}
             Err(error) => return Err(Error::map("change", map)(error)),
         }
     }
     Ok(copied)
 }
 
-/// Whether the kernel refused an entry because there is one with its key.
-fn is_there(error: &MapError) -> bool {
+/// Whether the kernel refused an entry because there is one with its key, or because the table is
+/// full and does not evict.
+fn is_skipped(error: &MapError) -> bool {
     matches!(error, MapError::SyscallError(error)
-        if error.io_error.kind() == ErrorKind::AlreadyExists)
+        if [ErrorKind::AlreadyExists, ErrorKind::ArgumentListTooLong]
+            .contains(&error.io_error.kind()))
 }

@@ -1,5 +1,6 @@
 //! The maps in the kernel.
 
+pub(crate) mod affinity;
 pub(crate) mod carry_out;
 pub(crate) mod changed;
 pub(crate) mod diff;
@@ -12,6 +13,7 @@ mod search;
 pub(crate) mod services;
 pub(crate) mod sets;
 pub(crate) mod shares;
+pub(crate) mod sizes;
 pub(crate) mod tables;
 pub(crate) mod targets;
 pub(crate) mod wanted;
@@ -210,6 +212,11 @@ impl Maps {
             .map_err(Error::map("read", "DROPS"))
     }
 
+    /// Only services with a number below this one have counters.
+    pub fn counted_services(&self) -> u32 {
+        self.services.len()
+    }
+
     /// The counters of a service, by its number.
     pub fn service(&self, number: u32) -> Result<ServiceCounters, Error> {
         let per_cpu = self
@@ -227,6 +234,9 @@ impl Maps {
 
     /// Resets the counters of a service's number.
     pub fn reset_service(&mut self, number: u32) -> Result<(), Error> {
+        if number >= self.counted_services() {
+            return Ok(());
+        }
         let cpus = nr_cpus().map_err(|(file, source)| Error::Io {
             action: format!("read {file}"),
             source,

@@ -245,6 +245,23 @@ fn remove_tree(path: &Path) -> Result<(), Error> {
     }
 }
 
+/// How full a table is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TableFill {
+    /// The name of its map.
+    pub name: &'static str,
+    /// Entries in use.
+    pub entries: u64,
+    /// Entries that fit into it.
+    pub capacity: u64,
+}
+
+/// The number of entries with which the map in `dir` was created.
+pub(crate) fn capacity(dir: &Path, map: &'static str) -> Result<u32, Error> {
+    let info = MapInfo::from_pin(dir.join(map)).map_err(Error::map("open", map))?;
+    Ok(info.max_entries())
+}
+
 /// The table that is pinned in `dir` as `map`.
 pub(crate) fn pinned<K: Pod, V: Pod>(
     dir: &Path,

@@ -26,6 +26,8 @@ pub(crate) struct ServiceNumbers {
     names: Names,
     /// The number that was given last. A number is reused as late as possible.
     last: u32,
+    /// Numbers below this one have counters. Higher ones work for everything else.
+    counted: u32,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +39,14 @@ struct Service {
 }
 
 impl ServiceNumbers {
+    /// Prefers the numbers below `counted`.
+    pub fn new(counted: u32) -> Self {
+        Self {
+            counted,
+            ..Self::default()
+        }
+    }
+
     /// Numbers exactly the services of `desired`, and returns the numbers that have a new owner.
     /// Takes only as long as what differs from the last call.
     pub fn follow(
@@ -113,8 +123,14 @@ impl ServiceNumbers {
     }
 
     fn free(&self) -> Option<u32> {
-        (self.last + 1..SERVICE_COUNTERS)
-            .chain(1..=self.last)
+        let has_counters_left = self.names.len() + 1 < self.counted as usize;
+        let end = if has_counters_left {
+            self.counted
+        } else {
+            SERVICE_COUNTERS
+        };
+        (self.last + 1..end)
+            .chain(1..end)
             .find(|number| !self.names.contains_key(number))
     }
 
@@ -212,6 +228,14 @@ mod tests {
             [3]
         );
         assert_eq!(numbers.number("a"), 0);
+    }
+
+    #[test]
+    fn service_gets_a_number_without_counters_only_if_the_others_are_taken() {
+        let mut numbers = ServiceNumbers::new(3);
+        let mut follow = |services: &[(&str, u8)]| numbers.follow(&desired(services), &held(&[]));
+        assert_eq!(follow(&[("a", 2), ("b", 3), ("c", 4)]), [1, 2, 3]);
+        assert_eq!(follow(&[("b", 3), ("d", 5)]), [1]);
     }
 
     #[test]

@@ -14,7 +14,8 @@ use orch_ebpf_common::share::{PLACES, counts_for_service};
 use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, ServiceCounters, Sharing};
 
 use crate::error::Error;
-use crate::maps::pins::{for_each_entry, pinned, pinned_array};
+use crate::maps::pins::{TableFill, capacity, for_each_entry, pinned, pinned_array};
+use crate::maps::sizes::Cpus;
 use crate::system::kernel;
 
 /// Seconds for which the programs use the last numbers that they got.
@@ -42,12 +43,27 @@ pub struct FlowShares {
     last: Option<Last>,
 }
 
-/// The entries of the connection table that were free a moment ago. `None` before the first count.
-pub(crate) fn free_entries(maps: &Path) -> Result<Option<u64>, Error> {
+/// The conversations that fit into the connection table without evicting any. Each has an entry for
+/// both directions.
+fn room(maps: &Path) -> Result<u32, Error> {
+    Ok(Cpus::of_host()?.usable(capacity(maps, "FLOWS")?) / 2)
+}
+
+/// How full the connection table was a moment ago. It counts as empty before the first count.
+pub(crate) fn fill(maps: &Path) -> Result<TableFill, Error> {
     let sharing: Array<MapData, Sharing> = pinned_array(maps, "SHARING")?;
     let sharing = sharing.get(&0, 0).map_err(Error::map("read", "SHARING"))?;
-    // A conversation has an entry for each direction.
-    Ok((sharing.until > 0).then(|| 2 * u64::from(sharing.free)))
+    let room = room(maps)?;
+    let free = if sharing.until > 0 {
+        sharing.free
+    } else {
+        room
+    };
+    Ok(TableFill {
+        name: "FLOWS",
+        entries: 2 * u64::from(room.saturating_sub(free)),
+        capacity: 2 * u64::from(room),
+    })
 }
 
 /// When the entries were counted last.
@@ -66,8 +82,6 @@ impl FlowShares {
     ///
     /// When the tables cannot be opened.
     pub fn open(maps: &Path, random: u32) -> Result<Self, Error> {
-        let table = MapData::from_pin(maps.join("FLOWS")).map_err(Error::map("open", "FLOWS"))?;
-        let size = table.info().map_err(Error::map("open", "FLOWS"))?;
         let sharing: Array<MapData, Sharing> = pinned_array(maps, "SHARING")?;
         let held: Array<MapData, u32> = pinned_array(maps, "HELD")?;
         let before = sharing.get(&0, 0).map_err(Error::map("read", "SHARING"))?;
@@ -78,7 +92,7 @@ impl FlowShares {
         Ok(Self {
             flows: pinned(maps, "FLOWS")?,
             maps: maps.to_owned(),
-            room: size.max_entries() / 2,
+            room: room(maps)?,
             named: named.collect(),
             sharing,
             held,

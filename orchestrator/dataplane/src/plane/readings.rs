@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use aya::maps::MapInfo;
 use orch_ebpf_common::{DropReason, ServiceCounters};
 
 use super::DataPlane;
@@ -12,21 +11,13 @@ use crate::diagnose::events::FlowEvents;
 use crate::diagnose::flows::FlowTables;
 use crate::diagnose::trace;
 use crate::error::Error;
+use crate::maps::affinity::AffinityTable;
+use crate::maps::pins::{TableFill, capacity};
 use crate::maps::shares::{self, FlowShares};
+use crate::maps::sizes::TableSizes;
 use crate::maps::targets::Targets;
 use crate::sleep::clients::Clients;
 use crate::sleep::held::HeldPackets;
-
-/// How full a table is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TableFill {
-    /// The name of its map.
-    pub name: &'static str,
-    /// Entries in use.
-    pub entries: u64,
-    /// Entries that fit into it.
-    pub capacity: u64,
-}
 
 impl DataPlane {
     /// How full the tables are, without reading their entries. Tables that drop their oldest entry
@@ -38,18 +29,29 @@ impl DataPlane {
     pub fn fill(&self) -> Result<Vec<TableFill>, Error> {
         let maps = self.pins.maps();
         let fill = |(name, entries): (&'static str, usize)| {
-            let info = MapInfo::from_pin(maps.join(name)).map_err(Error::map("open", name))?;
             Ok(TableFill {
                 name,
                 entries: entries as u64,
-                capacity: info.max_entries().into(),
+                capacity: capacity(&maps, name)?.into(),
             })
         };
-        let mut flows: TableFill = fill(("FLOWS", 0))?;
-        flows.entries =
-            shares::free_entries(&maps)?.map_or(0, |n| flows.capacity.saturating_sub(n));
         let written = self.held.counts().into_iter().map(fill);
-        written.chain([Ok(flows)]).collect()
+        written.chain([shares::fill(&maps)]).collect()
+    }
+
+    /// The table for session affinity, to be read on another thread.
+    pub fn affinity_table(&self) -> AffinityTable {
+        let frontends = self.held.frontends.iter();
+        let sticky = frontends.filter(|(_, frontend)| frontend.affinity != 0);
+        AffinityTable {
+            maps: self.pins.maps(),
+            timeouts: BTreeMap::from_iter(sticky.map(|(key, frontend)| (*key, frontend.affinity))),
+        }
+    }
+
+    /// What has decided the sizes of the tables.
+    pub fn table_sizes(&self) -> TableSizes {
+        self.table_sizes
     }
 
     /// How many packets were dropped, per reason.
@@ -72,6 +74,7 @@ impl DataPlane {
     pub fn service_counters(&self) -> Result<BTreeMap<String, ServiceCounters>, Error> {
         let names = self.services.names().into_iter();
         names
+            .filter(|(number, _)| *number < self.maps.counted_services())
             .map(|(number, name)| Ok((name, self.maps.service(number)?)))
             .collect()
     }

@@ -7,14 +7,15 @@ use std::thread;
 use orch_core::network::policy::{Domain, Identity, Owner, Peer, Traffic};
 use orch_core::network::suggest::{Observation, Observations, Query};
 use orch_core::objects::options::policy::MAX_RULES;
-use orch_ebpf_common::policy::{Id, OBSERVED_ENTRIES, Observed, ObservedKey, Verdict};
+use orch_ebpf_common::policy::{Id, Observed, ObservedKey, Verdict};
 
 use super::connections::{Open, Survey};
 use super::history::{DnsAnswer, DnsHistory};
 use super::resolved::is_reserved;
 use crate::error::Error;
-use crate::maps::pins::for_each_entry;
+use crate::maps::pins::{capacity, for_each_entry};
 use crate::maps::policy::{id_of, traffic};
+use crate::maps::sizes::Cpus;
 use crate::system::kernel;
 
 /// Reads what this host has seen of denied connections, and of services in audit mode. Its calls
@@ -58,7 +59,8 @@ impl Observer {
             }));
         }
         // The kernel evicts entries before the map is quite full.
-        let is_full = entries.len() > OBSERVED_ENTRIES as usize * 3 / 4;
+        let usable = Cpus::of_host()?.usable(capacity(&self.survey.maps, "OBSERVED")?);
+        let is_full = entries.len() > usable as usize * 3 / 4;
         Ok(Observations {
             connections,
             queries: Vec::new(),

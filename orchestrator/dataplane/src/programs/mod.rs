@@ -2,6 +2,8 @@
 
 pub(crate) mod links;
 pub(crate) mod realtime;
+#[cfg(test)]
+mod size_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -11,17 +13,15 @@ use std::path::Path;
 use std::thread;
 
 use aya::programs::{CgroupSockAddr, Program, ProgramError, SchedClassifier};
-use aya::util::nr_cpus;
 use aya::{Ebpf, EbpfLoader};
 use aya_obj::Object;
-use aya_obj::generated::bpf_map_type;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 
-use crate::config::TableSizes;
 use crate::error::Error;
 use crate::maps::migrate;
 use crate::maps::pins::Pins;
+use crate::maps::sizes::{Allocation, Cpus, TableSizes, is_hash};
 use crate::netlink::Device;
 use crate::programs::links::Links;
 use crate::system::mounts;
@@ -157,7 +157,7 @@ impl Programs {
             let loader = loader.join().unwrap_or_else(|panic| resume_unwind(panic));
             object.map(|object| (loader, object))
         })?;
-        for (name, map) in object.maps.iter().filter(|(_, map)| is_lru(map)) {
+        for (name, map) in &object.maps {
             loader.map_max_entries(name, map.max_entries());
         }
         let mut ebpf = loader.default_map_pin_directory(pins.maps()).load(OBJECT)?;
@@ -243,36 +243,26 @@ impl Programs {
 
 /// The programs and maps as this host needs them. Pinned maps that they cannot use are set aside.
 fn prepare(pins: &Pins, sizes: &TableSizes) -> Result<Object, Error> {
-    let mut object = parse()?;
-    for (name, entries) in sizes.by_map() {
-        let map = object.maps.get_mut(name);
-        map.ok_or_else(|| Error::Object(format!("map {name}")))?
-            .set_max_entries(entries);
-    }
-    let processors = nr_cpus().map_err(|(file, source)| Error::Io {
-        action: format!("read {file}"),
-        source,
-    })?;
-    give_processors_room(&mut object, processors);
+    let object = sized(sizes, Cpus::of_host()?)?;
     pins.set_unusable_maps_aside(&object)?;
     pins.share(&migrate::SHARED, &object)?;
     Ok(object)
 }
 
-/// Makes LRU tables large enough for this many processors. Each processor keeps up to 128 free
-/// entries and as many new ones for itself (`kernel/bpf/bpf_lru_list.c`), so a smaller table would
-/// lose entries that were just made.
-fn give_processors_room(object: &mut Object, processors: usize) {
-    const OF_PROCESSOR: u32 = 256;
-    let processors = u32::try_from(processors).unwrap_or(u32::MAX);
-    let least = OF_PROCESSOR.saturating_mul(processors);
-    for map in object.maps.values_mut().filter(|map| is_lru(map)) {
-        map.set_max_entries(map.max_entries().max(least));
-    }
+fn sized(sizes: &TableSizes, cpus: Cpus) -> Result<Object, Error> {
+    let mut object = parse()?;
+    sizes.apply(&mut object, cpus);
+    Ok(object)
 }
 
-fn is_lru(map: &aya_obj::Map) -> bool {
-    map.map_type() == bpf_map_type::BPF_MAP_TYPE_LRU_HASH as u32
+/// The sizes that the tables get on this host. Blocks for some milliseconds.
+///
+/// # Errors
+///
+/// When the host's CPUs cannot be counted.
+pub fn allocation(sizes: &TableSizes) -> Result<Allocation, Error> {
+    let cpus = Cpus::of_host()?;
+    Ok(Allocation::of(&sized(sizes, cpus)?, cpus))
 }
 
 /// A number that differs between versions of the programs.
@@ -287,7 +277,13 @@ pub(crate) type Verdict = Result<(), Error>;
 
 /// Loads all programs, only for the verifier's verdicts. Their maps are pinned in `dir` meanwhile.
 pub(crate) fn verify(dir: &Path) -> Result<BTreeMap<String, Verdict>, Error> {
-    let mut loader = EbpfLoader::new();
+    let (maps, mut loader) = (parse()?.maps, EbpfLoader::new());
+    // No packet reaches these maps, and a small node has no memory for a second set.
+    for (name, map) in &maps {
+        if is_hash(map) || name == "SERVICES" {
+            loader.map_max_entries(name, 1);
+        }
+    }
     let mut ebpf = loader.default_map_pin_directory(dir).load(OBJECT)?;
     drop(loader);
     Ok(load_all(&mut ebpf, |_| true))
@@ -416,27 +412,6 @@ mod tests {
         let embedded: BTreeSet<_> = object.programs.keys().map(String::as_str).collect();
         let attached = OF_DEVICES.map(DeviceProgram::name).into_iter();
         assert_eq!(embedded, attached.chain(SOCKET_PROGRAMS).collect());
-    }
-
-    #[test]
-    fn lru_tables_are_enlarged_for_hosts_with_many_processors() {
-        let mut object = parse().unwrap();
-        let sizes = |object: &Object| {
-            let tables = object.maps.iter().filter(|(_, map)| is_lru(map));
-            let size = |(name, map): (&String, &aya_obj::Map)| (name.clone(), map.max_entries());
-            tables.map(size).collect::<BTreeMap<_, _>>()
-        };
-        let small = sizes(&object);
-        assert_eq!(small["FRAGMENTS"], 8192);
-        give_processors_room(&mut object, 32);
-        assert_eq!(sizes(&object), small);
-        give_processors_room(&mut object, 512);
-        let large = sizes(&object);
-        assert!(
-            large.values().all(|entries| *entries >= 512 * 256),
-            "{large:?}"
-        );
-        assert_eq!(large["FLOWS"], small["FLOWS"]);
     }
 
     #[test]

@@ -233,7 +233,7 @@ async fn open_data_plane(context: &AgentContext, loops: &mut Loops) -> anyhow::R
         vxlan_port: context.data_path_port,
         bpf_dir: options.bpf_dir.clone(),
         run_dir: options.run_dir.clone(),
-        table_sizes: options.table_sizes(),
+        table_sizes: crate::tables::sizes(options, usage::node_memory()),
         encryption: encryption_config(options, keys.own),
     };
     let opened = NetPlane::open(config).await;

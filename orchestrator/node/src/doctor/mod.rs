@@ -14,6 +14,13 @@ use std::net::{Ipv4Addr, TcpListener};
 use orch_dataplane::{Check, DropReason, Firewall, Trial};
 
 use crate::netplane::{NetPlane, NetPlaneError};
+use crate::options::Options;
+use crate::{tables, usage};
+
+/// Shows the sizes of the BPF tables, and warns of those that are nearly full.
+pub async fn table_sizes(options: &Options, plane: Option<&NetPlane>) -> Check {
+    tables::check(tables::sizes(options, usage::node_memory()), plane).await
+}
 
 /// Tests every path of a cluster member, except those to the other hosts.
 ///

@@ -1,6 +1,7 @@
-//! Reads what this node's clients get: the data plane's ejections, and the HTTP proxy's counters.
+//! Reads what this node's clients get: the data plane's ejections and full tables, and the HTTP
+//! proxy's counters.
 //!
-//! Neither sends a packet to a user's task, so nothing is woken or kept awake.
+//! Nothing here sends a packet to a user's task, so nothing is woken or kept awake.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +19,13 @@ use orch_core::http::traffic::{Counters, History};
 use orch_core::ids::TaskId;
 use orch_core::objects::Task;
 use orch_core::time::Timestamp;
-use orch_core::usage::{NodeSample, Refusal};
+use orch_core::usage::{FullTable, NodeSample, Refusal};
 use tokio::time::timeout;
 
 use super::sampler::process_of;
 use crate::engine::Engine;
 use crate::netplane::NetPlane;
+use crate::tables;
 
 /// A sample waits at most this long for these figures.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,6 +47,7 @@ pub(super) struct Observer {
     read_at: Duration,
     history: History,
     refusals: Vec<Refusal>,
+    full_tables: Vec<FullTable>,
 }
 
 impl Observer {
@@ -57,6 +60,7 @@ impl Observer {
             read_at: Duration::ZERO,
             history: History::default(),
             refusals: Vec::new(),
+            full_tables: Vec::new(),
         }
     }
 
@@ -67,7 +71,15 @@ impl Observer {
             readings.extend(process_of(task).map(|(container, pid)| read_proxy(container, pid)));
         }
         self.read_at = self.began.elapsed();
-        let (readings, refusals) = tokio::join!(join_all(readings), refusals(&self.plane));
+        let (readings, refusals, full_tables) = tokio::join!(
+            join_all(readings),
+            refusals(&self.plane),
+            tables::nearly_full(&self.plane)
+        );
+        // A missed reading must not end a problem.
+        if let Ok(full_tables) = full_tables {
+            self.full_tables = full_tables;
+        }
         self.history
             .record(readings.into_iter().collect(), self.read_at);
         self.refusals = refusals.unwrap_or_default();
@@ -92,6 +104,7 @@ impl Observer {
 
     pub(super) fn add_to(&self, sample: &mut NodeSample) {
         sample.refusals.clone_from(&self.refusals);
+        sample.full_tables.clone_from(&self.full_tables);
         sample.routes = self.history.sample(self.read_at);
         let builds = self.builds.iter();
         sample.proxy_builds = builds

@@ -126,6 +126,12 @@ impl Details {
     }
 }
 
+/// The bytes of memory that this node has, within the limit of its cgroup.
+pub(crate) fn node_memory() -> Option<u64> {
+    let (_, memory) = Host::new(Path::new(PROC)).memory()?;
+    Some(memory.total)
+}
+
 /// Lowers the memory and the CPUs that the engine reports to the limits of the node's cgroup.
 pub(crate) fn within_limits(mut description: NodeDescription) -> NodeDescription {
     let host = Host::new(Path::new(PROC));

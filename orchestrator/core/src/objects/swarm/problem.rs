@@ -29,6 +29,7 @@ pub enum Kind {
     NodeUnfit,
     NodeDiskFull,
     NodeDiskFilling,
+    TableFilling,
     CertificateNotRenewed,
     EncryptionFault,
     LoopFailing,
@@ -122,6 +123,7 @@ impl Kind {
             Self::NodeUnfit => (Node, Warning, "cannot run tasks"),
             Self::NodeDiskFull => (Node, Critical, "has a full disk"),
             Self::NodeDiskFilling => (Node, Warning, "is low on disk space"),
+            Self::TableFilling => (Node, Warning, "has a nearly full BPF table"),
             Self::CertificateNotRenewed => (Node, Warning, "cannot renew its certificate"),
             Self::EncryptionFault => (Node, Warning, "has an encryption fault"),
             Self::LoopFailing => (Node, Warning, "has an internal error"),
@@ -157,6 +159,7 @@ impl Kind {
         if matches!(
             self,
             Self::LoopFailing
+                | Self::TableFilling
                 | Self::PlainNetworks
                 | Self::TooFewManagers
                 | Self::BackupPassedOver
@@ -237,7 +240,9 @@ impl ProblemKey {
         match self.kind.subject() {
             Subject::Service => format!("orchctl why {object}"),
             Subject::Stack => format!("orchctl stack history {object}"),
-            Subject::Node if self.kind == Kind::LoopFailing => "orchctl doctor".to_owned(),
+            Subject::Node if matches!(self.kind, Kind::LoopFailing | Kind::TableFilling) => {
+                "orchctl doctor".to_owned()
+            }
             Subject::Cluster if self.kind == Kind::PlainNetworks => "orchctl network ls".to_owned(),
             Subject::Node | Subject::Cluster => "orchctl node ls".to_owned(),
             Subject::Volume => format!("orchctl volume inspect {object}"),

@@ -16,8 +16,8 @@ pub use demand::Demand;
 pub(crate) use demand::is_warm;
 pub use memory::{Fit, NodeMemory};
 pub use sample::{
-    Fill, LoopFault, NodeSample, PERIOD, Pressure, Refusal, Report, RouteSample, TaskDetails,
-    TaskSample, Transferred, WARM_UP,
+    Fill, FullTable, LoopFault, NodeSample, PERIOD, Pressure, Refusal, Report, RouteSample,
+    TaskDetails, TaskSample, Transferred, WARM_UP,
 };
 
 use crate::ids::{NodeId, ServiceId};

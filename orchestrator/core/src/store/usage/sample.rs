@@ -1,6 +1,7 @@
 //! What a node measures. `None` is a figure that its kernel does not provide.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -74,6 +75,40 @@ pub struct NodeSample {
     /// When the image of each of its HTTP proxies was built.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub proxy_builds: BTreeMap<TaskId, Timestamp>,
+    /// The tables of its data plane that are nearly full. Nodes report them from 0.6.0.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub full_tables: Vec<FullTable>,
+}
+
+/// A table of the data plane that is nearly full.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FullTable {
+    /// Its name, as in the metrics.
+    pub name: String,
+    /// Its entries.
+    pub fill: Fill,
+    /// The daemon's flag that enlarges it, if there is one.
+    pub flag: Option<String>,
+}
+
+impl FullTable {
+    /// Whether a table counts as nearly full. The connection table's quotas begin at 87.5%.
+    pub fn is_reached_by(fill: Fill) -> bool {
+        const PERCENT: u64 = 80;
+        fill.used > 0 && fill.used.saturating_mul(100) >= fill.total.saturating_mul(PERCENT)
+    }
+}
+
+impl fmt::Display for FullTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, Fill { used, total }) = (&self.name, self.fill);
+        write!(f, "table \"{name}\" holds {used} of {total} entries")?;
+        match &self.flag {
+            Some(flag) => write!(f, ", so restart orchd with a larger {flag}"),
+            None => write!(f, ", which is a fixed limit"),
+        }
+    }
 }
 
 /// A task's TCP port that refuses connections, or does not answer them.

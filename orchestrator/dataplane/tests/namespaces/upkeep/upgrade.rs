@@ -15,6 +15,7 @@ use aya::programs::links::{FdLink, PinnedLink};
 use orch_core::network::Protocol;
 use orch_dataplane::TableSizes;
 use orch_ebpf_common::LAYOUT_VERSION;
+use orch_ebpf_common::flow::FLOW_ENTRIES;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Host, Lab, Namespace, overlay};
@@ -196,15 +197,35 @@ fn connections_survive_a_change_of_the_table_size() {
         let map = layout_dir(host).join("maps/FLOWS");
         MapInfo::from_pin(map).unwrap().max_entries()
     };
-    let flows = TableSizes::default().flows;
+    let flows = FLOW_ENTRIES;
     upgrade(
         |host| assert_eq!(entries(host), flows),
         |host| {
             host.open_with(TableSizes {
-                flows: flows / 2,
+                flows: Some(flows / 2),
                 ..TableSizes::default()
             });
             assert_eq!(entries(host), flows / 2);
+        },
+    );
+}
+
+/// Unlike a flag, this also resizes maps that the daemon fills, and those that are not pinned.
+#[test]
+fn connections_survive_when_the_tables_shrink_to_a_small_node() {
+    let small = TableSizes {
+        memory: Some(1 << 30),
+        ..TableSizes::default()
+    };
+    let backends = |host: &Host| {
+        let map = layout_dir(host).join("maps/BACKENDS");
+        MapInfo::from_pin(map).unwrap().max_entries()
+    };
+    upgrade(
+        |host| assert_eq!(backends(host), 262_144),
+        |host| {
+            host.open_with(small);
+            assert_eq!(backends(host), 65_536);
         },
     );
 }

@@ -1,0 +1,176 @@
+//! Decides the sizes of this node's BPF tables, and reports how full they are.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::Context;
+use orch_core::usage::{Fill, FullTable};
+use orch_dataplane::{Allocation, Check, DataPlane, TableFill, TableSizes, allocation};
+use orch_units::decimal_size;
+use orchd_trust::durable;
+use tokio::task::spawn_blocking;
+
+use crate::netplane::NetPlane;
+use crate::options::Options;
+
+/// The file in the state directory that says how this installation sizes its tables. Earlier
+/// releases leave it alone. The package's systemd generator reads it too.
+const FILE: &str = "table-sizes";
+const BY_MEMORY: &str = "by-memory";
+const FULL: &str = "full";
+/// The data plane's owner may be busy, and a sample must not wait for it.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Records how this installation sizes its tables, unless that is known. A host that is a member
+/// without this record has joined with an earlier release, and may rely on the full sizes.
+pub fn record_sizing(options: &Options, is_member: bool) {
+    let path = options.state_dir.join(FILE);
+    if path.exists() {
+        return;
+    }
+    let sizing = if is_member { FULL } else { BY_MEMORY };
+    if let Err(error) = durable::write(&path, format!("{sizing}\n").as_bytes()) {
+        let path = path.display();
+        tracing::warn!(%error, "cannot write {path}; the BPF tables get their full sizes");
+    }
+}
+
+/// The sizes for a node with this much `memory`, as the flags and the record decide them.
+pub(crate) fn sizes(options: &Options, memory: Option<u64>) -> TableSizes {
+    let mut sizes = options.table_sizes();
+    let record = fs::read_to_string(options.state_dir.join(FILE));
+    if record.is_ok_and(|record| record.trim() == BY_MEMORY) {
+        sizes.memory = sizes.memory.or(memory);
+    }
+    sizes
+}
+
+/// The tables that are nearly full.
+pub(crate) async fn nearly_full(plane: &NetPlane) -> anyhow::Result<Vec<FullTable>> {
+    let look =
+        |plane: &mut DataPlane| Ok((plane.fill()?, plane.affinity_table(), plane.table_sizes()));
+    let looked = tokio::time::timeout(TIMEOUT, plane.look(look)).await;
+    let (mut tables, affinity, sizes) = looked.context("the data plane is busy")??;
+    tables.push(spawn_blocking(move || affinity.fill()).await??);
+    let full = tables.iter().filter_map(|table| as_full(table, &sizes));
+    Ok(full.collect())
+}
+
+fn as_full(table: &TableFill, sizes: &TableSizes) -> Option<FullTable> {
+    let fill = Fill {
+        used: table.entries,
+        total: table.capacity,
+    };
+    let flag = match table.name {
+        "FLOWS" => Some("--flow-table-size"),
+        "AFFINITY" => Some("--affinity-table-size"),
+        name if sizes.reduces(name) => Some("--size-tables-for"),
+        _ => None,
+    };
+    FullTable::is_reached_by(fill).then(|| FullTable {
+        name: table.name.to_lowercase(),
+        fill,
+        flag: flag.map(str::to_owned),
+    })
+}
+
+/// The check for `doctor`: the sizes of the tables, or without a `plane` those that they will get.
+pub(crate) async fn check(sizes: TableSizes, plane: Option<&NetPlane>) -> Check {
+    let check = |found, fix: &str| Check::new("BPF tables", found, fix).at_most_warning();
+    let read = async {
+        let (sizes, full) = match plane {
+            Some(plane) => {
+                let sizes = plane.look(|plane| Ok(plane.table_sizes())).await?;
+                (sizes, nearly_full(plane).await?)
+            }
+            None => (sizes, Vec::new()),
+        };
+        let allocation = spawn_blocking(move || allocation(&sizes)).await??;
+        anyhow::Ok((describe(&allocation), full))
+    };
+    match read.await {
+        Ok((sizes, full)) if full.is_empty() => check(Ok(sizes), ""),
+        Ok((sizes, full)) => {
+            let full = Vec::from_iter(full.iter().map(ToString::to_string));
+            check(Err(sizes), &full.join("; "))
+        }
+        Err(error) => check(Err(format!("{error:#}")), "see `journalctl -u orchd`"),
+    }
+}
+
+fn describe(allocation: &Allocation) -> String {
+    format!(
+        "{} with {} flow, {} opening, {} affinity and {} fragment entries",
+        decimal_size(allocation.bytes),
+        allocation.flows,
+        allocation.opening,
+        allocation.affinity,
+        allocation.fragments
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use clap::Parser;
+
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    /// The memory for which a daemon on a host with 1 GiB sizes its tables.
+    fn start(state: &Path, is_member: bool, flags: &[&str]) -> Option<u64> {
+        let daemon = ["orchd", "--state-dir", state.to_str().unwrap()];
+        let options = Options::parse_from([&daemon[..], flags].concat());
+        record_sizing(&options, is_member);
+        sizes(&options, Some(GIB)).memory
+    }
+
+    #[test]
+    fn new_installation_follows_its_memory_also_after_it_has_joined() {
+        let state = tempfile::tempdir().unwrap();
+        for is_member in [false, true] {
+            assert_eq!(start(state.path(), is_member, &[]), Some(GIB));
+        }
+        let flags = ["--size-tables-for", "8g"];
+        assert_eq!(start(state.path(), true, &flags), Some(8 * GIB));
+    }
+
+    #[test]
+    fn upgraded_node_keeps_its_sizes_also_after_it_has_left() {
+        let state = tempfile::tempdir().unwrap();
+        for is_member in [true, true, false] {
+            assert_eq!(start(state.path(), is_member, &[]), None);
+        }
+        let flags = ["--size-tables-for", "2g"];
+        assert_eq!(start(state.path(), true, &flags), Some(2 * GIB));
+    }
+
+    #[test]
+    fn damaged_record_shrinks_nothing() {
+        let state = tempfile::tempdir().unwrap();
+        fs::write(state.path().join(FILE), [0xff]).unwrap();
+        assert_eq!(start(state.path(), false, &[]), None);
+    }
+
+    #[test]
+    fn full_table_names_only_a_flag_that_enlarges_it() {
+        let flag = |name, memory| {
+            let table = TableFill {
+                name,
+                entries: 9,
+                capacity: 10,
+            };
+            let sizes = TableSizes {
+                memory: Some(memory),
+                ..TableSizes::default()
+            };
+            as_full(&table, &sizes).unwrap().flag
+        };
+        assert_eq!(flag("FLOWS", GIB).unwrap(), "--flow-table-size");
+        assert_eq!(flag("BACKENDS", GIB).unwrap(), "--size-tables-for");
+        assert_eq!(flag("BACKENDS", 8 * GIB), None);
+        assert_eq!(flag("NAMES", GIB), None);
+    }
+}
