@@ -17,6 +17,7 @@ mod full_node;
 mod moving;
 #[path = "../e2e/guide/page.rs"]
 mod page;
+mod small_server;
 mod uplinks;
 mod usage;
 

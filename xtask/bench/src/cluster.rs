@@ -36,10 +36,14 @@ const WRITES: Metric = metric("sequential writes", "per s");
 const DETECTION: Metric = metric("detect a partitioned node", "s").at_most(2.0);
 const FAILOVER: Metric = metric("task failover, including container start", "s").at_most(5.0);
 const ELECTION: Metric = metric("first write after the leader is killed", "s").at_most(1.5);
+const SMALL_MAPS: Metric = metric("BPF maps", "MB").at_most(30.0);
+const SMALL_DAEMON: Metric = metric("orchd with its maps", "MB").at_most(90.0);
+const SMALL_TOTAL: Metric = metric("memory, including the engine", "MB");
 
 pub fn run(run: &mut Run) -> Result<Results> {
-    let (mut idle, mut active) = (Samples::of(ORCHD), Samples::of(ORCHD));
+    let [mut small, mut idle, mut active] = [ORCHD; 3].map(Samples::of);
     for round in run.each_round() {
+        measure_small(run, round, &mut small)?;
         let (lab, swarms) = swarm::start(&in_turn(round, run.orchestrators()), HOSTS)?;
         for swarm in &swarms {
             active.add(INIT, &swarm.name, swarm.init);
@@ -72,7 +76,30 @@ pub fn run(run: &mut Run) -> Result<Results> {
     );
     Ok(Results::new("Managers", headline)
         .table("## Idle with 60 tasks", idle)
+        .table("## A single empty node with 1 GiB", small.table())
         .table("## Requests and failures", active.table()))
+}
+
+/// Each orchestrator has one host, in a lab of its own.
+fn measure_small(run: &mut Run, round: u32, samples: &mut Samples) -> Result<()> {
+    let kinds = in_turn(round, run.orchestrators());
+    let (lab, swarms) = swarm::start_with_memory(&kinds, 1, Some(1024))?;
+    let mut processes = Vec::new();
+    for swarm in &swarms {
+        let host = swarm.leader()?;
+        processes.extend([swarm.process(host)?, Process::of(host, Daemon::Engine)?]);
+    }
+    let usages = process::idle(&processes)?;
+    for (swarm, [daemon, engine]) in swarms.iter().zip(usages.as_chunks::<2>().0) {
+        let mut total = engine.megabytes;
+        if swarm.daemon == Daemon::Orchd {
+            samples.add(SMALL_MAPS, &swarm.name, daemon.maps);
+            samples.add(SMALL_DAEMON, &swarm.name, daemon.megabytes);
+            total += daemon.megabytes;
+        }
+        samples.add(SMALL_TOTAL, &swarm.name, total);
+    }
+    run.end(lab)
 }
 
 fn measure_idle(swarms: &[Swarm], samples: &mut Samples) -> Result<()> {
@@ -85,9 +112,15 @@ fn measure_idle(swarms: &[Swarm], samples: &mut Samples) -> Result<()> {
     let usages = process::idle(&processes)?;
     let cpu: fn(Usage) -> f64 = |usage| usage.cpu_percent;
     let memory: fn(Usage) -> f64 = |usage| usage.megabytes;
+    for (swarm, [leader, ..]) in swarms.iter().zip(usages.as_chunks::<4>().0) {
+        if swarm.daemon == Daemon::Orchd {
+            samples.add(metric("leader BPF maps", "MB"), &swarm.name, leader.maps);
+        }
+    }
+    // The aim for memory is 60 MB for the daemon, and 135 MB for maps of the full size.
     for (resource, unit, aim, of) in [
         ("CPU", "% of a CPU", 0.6, cpu),
-        ("memory", "MB", 60.0, memory),
+        ("memory", "MB", 195.0, memory),
     ] {
         for (swarm, usages) in swarms.iter().zip(usages.as_chunks().0) {
             let [leader, mut leader_total, worker, mut worker_total] = usages.map(of);

@@ -1,5 +1,6 @@
 //! The CPU time and memory of the lab's daemons.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -20,7 +21,10 @@ pub struct Process(Pid);
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
     pub cpu_percent: f64,
+    /// Includes `maps`.
     pub megabytes: f64,
+    /// The megabytes of its BPF maps.
+    pub maps: f64,
 }
 
 impl Process {
@@ -32,12 +36,26 @@ impl Process {
         Ok(Duration::from(ClockId::pid_cpu_clock_id(self.0)?.now()?).as_secs_f64())
     }
 
-    /// Resident memory (RSS).
+    /// Resident memory (RSS) and BPF maps.
     pub fn megabytes(self) -> Result<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.0))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-        Ok(kib.context("the daemon has ended")? * 1024.0 / 1e6)
+        Ok(kib.context("the daemon has ended")? * 1024.0 / 1e6 + self.map_megabytes()?)
+    }
+
+    /// The kernel's memory for the BPF maps that it has open. Exact from Linux 6.4 on.
+    fn map_megabytes(self) -> Result<f64> {
+        let mut maps = BTreeMap::new();
+        for descriptor in fs::read_dir(format!("/proc/{}/fdinfo", self.0))? {
+            let info = fs::read_to_string(descriptor?.path()).unwrap_or_default();
+            let number = |key| {
+                let value = info.lines().find_map(|line| line.strip_prefix(key))?;
+                value.trim().parse::<u64>().ok()
+            };
+            maps.extend(number("map_id:").zip(number("memlock:")));
+        }
+        Ok(maps.values().sum::<u64>() as f64 / 1e6)
     }
 
     /// Waits for one `interval` in which the process is mostly idle, but at most for two seconds.
@@ -74,6 +92,7 @@ pub fn idle(processes: &[Process]) -> Result<Vec<Usage>> {
         Ok(Usage {
             cpu_percent: (process.cpu_seconds()? - before?) / began.elapsed().as_secs_f64() * 100.0,
             megabytes: process.megabytes()?,
+            maps: process.map_megabytes()?,
         })
     });
     usages.collect()

@@ -33,8 +33,18 @@ pub(super) enum Kind {
 
 /// Starts a lab with a swarm of `size` hosts for each of `kinds`.
 pub(super) fn start(kinds: &[Kind], size: u8) -> Result<(Lab, Vec<Swarm>)> {
+    start_with_memory(kinds, size, None)
+}
+
+/// Like [`start`], with a limit in MiB for each host.
+pub(super) fn start_with_memory(
+    kinds: &[Kind],
+    size: u8,
+    memory: Option<u64>,
+) -> Result<(Lab, Vec<Swarm>)> {
     let lab = Lab::up(Options {
         engines_only: true,
+        memory,
         ..Options::daemons(size * u8::try_from(kinds.len())?)
     })?;
     let groups = kinds.iter().zip(lab.hosts().chunks(size.into()));

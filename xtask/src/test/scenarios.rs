@@ -15,6 +15,7 @@ use orch_lab::vm;
 use xtask_base::cmd::Cmd;
 use xtask_base::engines::{self, Engine};
 use xtask_base::interrupt;
+use xtask_base::setup;
 use xtask_base::wait::secs;
 
 use super::programs::Program;
@@ -120,6 +121,10 @@ pub fn play_on_machines(
     }
     // Everything that the machines need is prepared now, because they have no network from which
     // they could download packages.
+    if names.iter().any(|name| name.starts_with("small_server::")) {
+        setup::proxies()?;
+        lab::proxies::TRAEFIK.prepare()?;
+    }
     let is_arm = |name: &String| name.starts_with("arm64::");
     if names.iter().any(is_arm) {
         vm::machine::prepare_arm()?;

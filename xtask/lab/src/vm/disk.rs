@@ -59,14 +59,17 @@ pub(super) fn of_system(tree: &Path, kernel: &Kernel, disk: &Path) -> Result<()>
     Ok(fs::rename(partial, disk)?)
 }
 
-/// Makes a disk with the package of these programs and the lab's images.
+/// Makes a disk with the package of these programs and the lab's images, and with Traefik's if it
+/// was prepared.
 pub fn luggage(programs: &Programs, disk: &Path) -> Result<()> {
     lab::prepare_images()?;
     let files = disk.with_extension("files");
     remove(&files)?;
     fs::create_dir_all(&files)?;
     package::deb(programs, Size::Any, &files.join("orchd.deb"))?;
-    for image in &lab::IMAGES {
+    let proxy = &lab::proxies::TRAEFIK;
+    let proxy = proxy.tar().exists().then_some(proxy);
+    for image in lab::IMAGES.iter().chain(proxy) {
         fs::copy(image.gzip()?, files.join(image.file))?;
     }
     format(&files, disk, "1G")?;

@@ -24,8 +24,8 @@ use crate::lab::{self, CLIENT, DEFAULT_MTU, PREFIX_LEN, SWITCH, address, host, l
 /// Time limit for steps that take seconds on a usual machine. Emulated processors are ten times
 /// slower, and all emulated machines share the processors of this machine.
 pub const PATIENCE: Duration = secs(900);
-/// Memory of each emulated machine.
-const MEMORY: &str = "1536M";
+/// Memory of each emulated machine, in MiB.
+const MEMORY: u32 = 1536;
 const KERNEL_OPTIONS: &str = "net.ifnames=0 mitigations=off systemd.default_timeout_start_sec=900";
 const SSH: &str = "-o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR \
      -o ConnectTimeout=10 -o ServerAliveInterval=15 -o ControlMaster=auto -o ControlPersist=yes \
@@ -75,6 +75,8 @@ pub enum Threading {
 pub struct Machines {
     folder: PathBuf,
     threading: Threading,
+    /// In MiB.
+    memory: u32,
     running: Vec<Background>,
 }
 
@@ -88,8 +90,17 @@ impl Machines {
 
     /// Like [`Self::boot`], with a choice of how the CPUs are emulated.
     pub fn boot_with(count: u8, release: Release, threading: Threading) -> Result<Self> {
+        Self::boot_debian(count, release, threading, MEMORY)
+    }
+
+    /// Boots the machine `n1` with 1 GiB of memory.
+    pub fn boot_small() -> Result<Self> {
+        Self::boot_debian(1, Release::Trixie, Threading::Multi, 1024)
+    }
+
+    fn boot_debian(count: u8, release: Release, threading: Threading, memory: u32) -> Result<Self> {
         let kernel = Kernel::of(release)?;
-        let machines = Self::boot_from(count, &kernel, disk::debian(&kernel)?, threading)?;
+        let machines = Self::boot_from(count, &kernel, disk::debian(&kernel)?, threading, memory)?;
         machines.on_all(|place| machines.import_images(place))?;
         Ok(machines)
     }
@@ -97,7 +108,7 @@ impl Machines {
     /// Boots the ARM64 machine `n1`. Its engine has no images, and its dpkg knows no packages.
     pub fn boot_arm() -> Result<Self> {
         let kernel = Kernel::for_arch(Release::Trixie, Arch::Arm64)?;
-        Self::boot_from(1, &kernel, arm::debian(&kernel)?, Threading::Multi)
+        Self::boot_from(1, &kernel, arm::debian(&kernel)?, Threading::Multi, MEMORY)
     }
 
     fn boot_from(
@@ -105,10 +116,12 @@ impl Machines {
         kernel: &Kernel,
         system: PathBuf,
         threading: Threading,
+        memory: u32,
     ) -> Result<Self> {
         let mut machines = Self {
             folder: folder(),
             threading,
+            memory,
             running: Vec::new(),
         };
         let disks = [system, luggage(kernel.arch)];
@@ -232,7 +245,7 @@ impl Machines {
             .words(model)
             .args(["-accel", accelerator])
             .words("-smp 2 -m")
-            .arg(MEMORY)
+            .arg(format!("{}M", self.memory))
             .words("-nodefaults -display none -serial")
             .arg(format!("file:{}", console.display()))
             .arg("-kernel")
