@@ -16,6 +16,7 @@
 
 mod budget;
 mod conntrack;
+mod cost;
 mod datagram;
 mod egress;
 mod frames;

@@ -67,6 +67,8 @@ impl Config {
     pub const ENCRYPTS: u32 = 4;
     /// Flag: a network policy exists. Without it, the programs check nothing.
     pub const POLICY: u32 = 8;
+    /// Flag: one-to-one NAT translates [`Self::node`] to [`Self::outside_v4`].
+    pub const BEHIND_NAT: u32 = 16;
 
     /// The first port that processes without privileges may use.
     const UNPRIVILEGED: u16 = 1024;
@@ -134,7 +136,7 @@ impl Config {
     /// [`Self::node`] as it appears in the packets on this host's uplink.
     #[inline(always)]
     pub fn local(&self) -> &Address {
-        if self.node.is_v4() {
+        if self.is_behind_nat() {
             &self.outside_v4
         } else {
             &self.node
@@ -143,16 +145,16 @@ impl Config {
 
     /// Whether one-to-one NAT translates [`Self::node`] to another address.
     #[inline(always)]
-    pub fn is_behind_nat(&self) -> bool {
-        self.node.is_v4() && self.node.v4() != self.outside_v4.v4()
+    pub const fn is_behind_nat(&self) -> bool {
+        self.flags & Self::BEHIND_NAT != 0
     }
 
     /// Translates a destination on this host as its NAT would. Not every NAT does that for packets
     /// from inside.
     #[inline(always)]
     pub fn translate<'a>(&'a self, destination: &'a Address) -> &'a Address {
-        if destination.is(&self.node) {
-            self.local()
+        if self.is_behind_nat() && destination.is(&self.node) {
+            &self.outside_v4
         } else {
             destination
         }

@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use orch_ebpf_common::{Be16, DropReason, EndpointKey, Flow, Frontend, FrontendKey};
+use orch_ebpf_common::{Be16, Config, DropReason, EndpointKey, Flow, Frontend, FrontendKey};
 
 use crate::frames::{
     ADVERTISED, FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, ping, syn, udp, wrapped,
@@ -17,7 +17,10 @@ const PUBLIC: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
 
 fn world() -> World {
     let mut world = super::unwrap::world();
-    world.change_config(|config| config.node = PUBLIC.into());
+    world.change_config(|config| {
+        config.node = PUBLIC.into();
+        config.flags |= Config::BEHIND_NAT;
+    });
     for (address, flags) in [(PUBLIC, 1), (NODE, 1 | FrontendKey::HAS_OWN_PORTS)] {
         let key = EndpointKey {
             address: address.into(),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use aya::Pod;
 use aya::maps::lpm_trie::{Key, LpmTrie};
-use aya::maps::{HashMap, MapData, PerCpuArray, RingBuf};
+use aya::maps::{HashMap, Map, MapData, PerCpuArray, RingBuf};
 use aya::programs::{Program, ProgramError, ProgramInfo, SchedClassifier};
 use nix::sched::{CloneFlags, unshare};
 use orch_ebpf_common::{
@@ -162,6 +162,11 @@ impl World {
         };
         self.set("ATTACHMENTS", LOOPBACK, attachment);
         self.set("SANDBOXES", SANDBOX, sandbox(&[VNI]));
+    }
+
+    /// All maps by name, including those that are not pinned.
+    pub fn maps(&self) -> impl Iterator<Item = (&str, &Map)> {
+        self.ebpf.maps()
     }
 
     /// The folder in which the maps are pinned.

@@ -200,7 +200,7 @@ impl Skb {
     /// The tag in the Ethernet header that begins at `offset`.
     #[inline(always)]
     pub fn tag(self, offset: usize) -> Tag {
-        let source = self.load_anywhere(offset + size_of::<MacAddress>());
+        let source = self.load(offset + size_of::<MacAddress>());
         source.map_or(Tag::NONE, Tag::of_mac)
     }
 

@@ -47,7 +47,7 @@ enum Receiver {
 #[inline(always)]
 pub fn receive(packet: &Packet) -> Outcome {
     let ip = &packet.ip;
-    if !ip.destination.is(packet.config.local()) {
+    if ip.destination != *packet.config.local() {
         return Ok(tunnel_port::pass_by(packet));
     }
     let (node, conversation) = (ip.source, packet.source_port);

@@ -57,11 +57,14 @@ fn leave(hop: &Hop) -> i32 {
 #[inline(never)]
 fn next_hop(packet: &Packet, node: &Address) -> Option<&'static Hop> {
     let (skb, config, _) = packet.raw();
-    if !hop(node)?.leads_to(node) && !find_hop(skb, config, node) {
-        return None;
+    let mut next = hop(node)?;
+    if !next.leads_to(node) {
+        if !find_hop(skb, config, node) {
+            return None;
+        }
+        next = hop(node)?;
     }
-    let hop = hop(node)?;
-    (packet.skb.len() <= hop.largest).then_some(hop)
+    (packet.skb.len() <= next.largest).then_some(next)
 }
 
 /// The next hop on the way to another host of the cluster, as the routing table named it.

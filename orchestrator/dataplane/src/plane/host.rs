@@ -248,6 +248,7 @@ impl DataPlane {
             (self.checks_policy(), HostConfig::POLICY),
             (self.sends_events, HostConfig::EVENTS),
             (changes_family, HostConfig::CHANGES_FAMILY),
+            (self.node.private.is_some(), HostConfig::BEHIND_NAT),
         ];
         let set = flags.into_iter().filter(|(is_set, _)| *is_set);
         set.fold(0, |flags, (_, flag)| flags | flag)
