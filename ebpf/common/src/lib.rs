@@ -90,12 +90,10 @@
 //! Maglev table, and all others get a new decision. A conversation from a task to another task's
 //! own address needs no entry.
 //!
-//! Maps that evict entries allocate all their memory at the start: `FLOWS` 50 MB, `OPENING` 13,
-//! `AFFINITY` 8, `CONVERSATIONS` 8, `ORIGINAL_DESTINATIONS` 5, `OBSERVED` 4, `CLIENT_RATES` 4,
-//! `TARGETS` 3, `BUCKETS` 2, `FRAGMENTS` 1. The loader can be configured to use other sizes for
-//! `FLOWS`, `OPENING`, `AFFINITY` and `FRAGMENTS`. Each of these has at least 256 entries for each
-//! processor that the host may have. A published port takes 32 KiB of `MAGLEV` while it has a
-//! backend.
+//! These are the full sizes. On a node with little memory, the loader shrinks the maps that evict
+//! entries, and `BACKENDS`, `MEMBERS`, `MAGLEV`, `LEARNED` and `SERVICES`: see `maps/sizes.rs` in
+//! `orch-dataplane`. Maps that evict entries allocate all their memory at the start. A published
+//! port takes 32 KiB of `MAGLEV` while it has a backend.
 #![no_std]
 
 pub mod address;
