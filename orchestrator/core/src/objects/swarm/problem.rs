@@ -31,6 +31,7 @@ pub enum Kind {
     NodeDiskFilling,
     MemoryShortage,
     NetworkFilling,
+    TableFilling,
     CertificateNotRenewed,
     EncryptionFault,
     LoopFailing,
@@ -127,6 +128,7 @@ impl Kind {
             Self::NodeDiskFilling => (Node, Warning, "is low on disk space"),
             Self::MemoryShortage => (Node, Warning, "lacks memory for the stacks in use"),
             Self::NetworkFilling => (Network, Warning, "is running out of addresses"),
+            Self::TableFilling => (Node, Warning, "has a nearly full BPF table"),
             Self::CertificateNotRenewed => (Node, Warning, "cannot renew its certificate"),
             Self::EncryptionFault => (Node, Warning, "has an encryption fault"),
             Self::LoopFailing => (Node, Warning, "has an internal error"),
@@ -162,6 +164,7 @@ impl Kind {
         if matches!(
             self,
             Self::LoopFailing
+                | Self::TableFilling
                 | Self::PlainNetworks
                 | Self::TooFewManagers
                 | Self::MemoryShortage
@@ -245,9 +248,11 @@ impl ProblemKey {
         match self.kind.subject() {
             Subject::Service => format!("orchctl why {object}"),
             Subject::Stack => format!("orchctl stack history {object}"),
-            Subject::Node if self.kind == Kind::LoopFailing => "orchctl doctor".to_owned(),
             Subject::Node if self.kind == Kind::MemoryShortage => "orchctl stack ls".to_owned(),
             Subject::Network => format!("orchctl network inspect {object}"),
+            Subject::Node if matches!(self.kind, Kind::LoopFailing | Kind::TableFilling) => {
+                "orchctl doctor".to_owned()
+            }
             Subject::Cluster if self.kind == Kind::PlainNetworks => "orchctl network ls".to_owned(),
             Subject::Node | Subject::Cluster => "orchctl node ls".to_owned(),
             Subject::Volume => format!("orchctl volume inspect {object}"),
