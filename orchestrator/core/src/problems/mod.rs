@@ -99,11 +99,10 @@ pub fn all(state: &State, reports: &Reports, now: Timestamp) -> Vec<Problem> {
             .volumes()
             .flat_map(|volume| of_volume(state, volume, now)),
     );
-    all.extend(
-        state
-            .stacks()
-            .filter_map(|stack| updates::of_stack(state, &stack.name, now)),
-    );
+    for stack in state.stacks() {
+        all.extend(updates::of_stack(state, &stack.name, now));
+        all.extend(updates::of_restore(state, stack));
+    }
     all.extend(state.nodes().flat_map(|node| of_node(node, reports)));
     all.extend(capacity::of_memory(state, now));
     all.extend(capacity::of_addresses(state));

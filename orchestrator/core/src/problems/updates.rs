@@ -1,9 +1,9 @@
-//! Updates that have failed, and rollbacks.
+//! Updates and restores that have failed, and rollbacks.
 
 use std::time::Duration;
 
 use super::{Kind, Problem};
-use crate::objects::Service;
+use crate::objects::{Service, Stack};
 use crate::store::State;
 use crate::time::Timestamp;
 
@@ -28,6 +28,20 @@ pub(super) fn rolled_back(service: &Service, now: Timestamp) -> Option<Problem> 
         .is_none_or(|end| now.since(end) < ROLLBACK_NOTICE);
     (is_recent && !service.has_failed_update()).then(|| {
         Problem::new(Kind::RolledBack, &service.spec.name, cause).caused_at(update.started_at)
+    })
+}
+
+/// A project that stays stopped. Its services have no problems, as after any `stop`.
+pub(super) fn of_restore(state: &State, stack: &Stack) -> Option<Problem> {
+    let name = stack.name.as_str();
+    (stack.is_held() && !state.is_being_restored(name)).then(|| {
+        let detail = format!(
+            "its volumes may be from different times: repeat the restore, or run \"orchctl compose \
+             -p {name} restore --undo\""
+        );
+        Problem::new(Kind::RestoreFailed, name, detail)
+            .in_stack(Some(name))
+            .at_once()
     })
 }
 

@@ -33,6 +33,12 @@ impl State {
             .get(&service.spec.name)
     }
 
+    /// Whether a plan has yet to put a project's restored volumes in place.
+    pub fn is_being_restored(&self, stack: &str) -> bool {
+        let mut plans = self.unfinished_plans();
+        plans.any(|stored| stored.stack == stack && stored.plan.is_replacing())
+    }
+
     /// Whether a command for the stack is in progress.
     pub fn has_plan(&self, stack: &str) -> bool {
         self.unfinished_plans().any(|stored| stored.stack == stack)

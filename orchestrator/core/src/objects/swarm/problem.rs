@@ -19,6 +19,7 @@ pub enum Kind {
     UpdatePaused,
     RolledBack,
     StackRolledBack,
+    RestoreFailed,
     TaskStuck,
     NoPrimary,
     SeveralPrimaries,
@@ -116,6 +117,7 @@ impl Kind {
             Self::UpdatePaused => (Service, Warning, "has a paused update"),
             Self::RolledBack => (Service, Warning, "was rolled back"),
             Self::StackRolledBack => (Stack, Warning, "was rolled back"),
+            Self::RestoreFailed => (Stack, Critical, "is stopped after a failed restore"),
             Self::TaskStuck => (Service, Warning, "has a task that does not come up"),
             Self::NoPrimary => (Service, Critical, "has no confirmed primary"),
             Self::SeveralPrimaries => (Service, Critical, "has more than one primary"),
@@ -174,6 +176,7 @@ impl Kind {
                 | Self::PortRefusing
                 | Self::RolledBack
                 | Self::StackRolledBack
+                | Self::RestoreFailed
                 | Self::HttpRouteFailing
                 | Self::ProxyHidesClients
                 | Self::ProxyImageOld
@@ -247,6 +250,7 @@ impl ProblemKey {
         let object = &self.object;
         match self.kind.subject() {
             Subject::Service => format!("orchctl why {object}"),
+            Subject::Stack if self.kind == Kind::RestoreFailed => "orchctl volume ls".to_owned(),
             Subject::Stack => format!("orchctl stack history {object}"),
             Subject::Node if self.kind == Kind::MemoryShortage => "orchctl stack ls".to_owned(),
             Subject::Network => format!("orchctl network inspect {object}"),

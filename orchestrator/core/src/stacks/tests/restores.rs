@@ -14,7 +14,7 @@ use crate::objects::operation::{CopyEvent, VolumeReport};
 use crate::objects::options::placement::FAILOVER;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::task_state::TaskState;
-use crate::volume_lifecycle;
+use crate::{problems, volume_lifecycle};
 
 /// The backup `safe` is of the first version, and the second one runs.
 fn after_bad_deployment() -> Shop {
@@ -190,11 +190,20 @@ fn failed_replacement_keeps_everything_stopped_until_it_is_undone() {
         let refusal = shop.world.run(command).unwrap_err().to_string();
         assert!(refusal.contains("restore --undo"), "{refusal}");
     }
+    assert!(has_failed_restore(&shop));
     shop.undo();
+    assert!(!has_failed_restore(&shop));
     assert_eq!(
         (shop.copies(), shop.running().as_str()),
         (before, "db web:v2")
     );
+}
+
+fn has_failed_restore(shop: &Shop) -> bool {
+    let bench = &shop.world.bench;
+    let problems = problems::all(&bench.state, &bench.reports, bench.now);
+    let mut kinds = problems.iter().map(|problem| problem.key.kind);
+    kinds.any(|kind| kind == problems::Kind::RestoreFailed)
 }
 
 #[test]

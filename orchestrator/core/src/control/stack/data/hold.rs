@@ -6,15 +6,9 @@ use crate::control::{Command, ControlError};
 use crate::objects::token::stack_of;
 use crate::store::State;
 
-/// Whether a plan has yet to put a project's restored volumes in place.
-pub(super) fn is_being_restored(state: &State, stack: &str) -> bool {
-    let mut plans = state.unfinished_plans();
-    plans.any(|stored| stored.stack == stack && stored.plan.is_replacing())
-}
-
 /// Why nothing of a project may start now, and what to do.
 pub fn hold_reason(state: &State, stack: &str) -> Option<String> {
-    if is_being_restored(state, stack) {
+    if state.is_being_restored(stack) {
         return Some(format!(
             "project {stack} is being restored: wait until that has ended"
         ));
@@ -40,7 +34,7 @@ pub(in crate::control) fn check_request(
     operation: &Operation,
 ) -> Result<(), ControlError> {
     let starts = matches!(operation, Operation::Deploy(_) | Operation::Start(_));
-    if starts || is_being_restored(state, stack) {
+    if starts || state.is_being_restored(stack) {
         return check(state, stack);
     }
     Ok(())

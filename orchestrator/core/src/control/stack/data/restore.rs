@@ -72,7 +72,7 @@ impl ProjectRestore {
         &self,
         tx: &mut Tx<'_>,
     ) -> Result<Accepted, ControlError> {
-        if hold::is_being_restored(tx, &self.stack) {
+        if tx.is_being_restored(&self.stack) {
             hold::check(tx, &self.stack)?;
         }
         let stack = current_stack(tx, &self.stack);
