@@ -6,6 +6,7 @@ use std::time::Duration;
 use orch_core::consensus::{
     Batch, Committed, Effects, Group, HEARTBEAT_TICK, Input, Leadership, Member, Settings,
 };
+use orch_core::level::Level;
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::cluster::RaftSettings;
 use orch_core::store::{Entropy, State};
@@ -233,8 +234,13 @@ impl<T: Transport> Driver<T> {
             return Ok(false);
         };
         if let Some(batch) = self.carry_out(effects)? {
+            // Below this level, a user may downgrade to a release that ignores the journal.
+            let persist = match self.state.level() >= Level::SIXTH {
+                true => Log::persist_with_journal,
+                false => Log::persist,
+            };
             let log = self.log.clone();
-            self.write(tick, move || log.persist(&batch)).await??;
+            self.write(tick, move || persist(&log, &batch)).await??;
             let effects = self.member.persisted()?;
             self.carry_out(effects)?;
         }

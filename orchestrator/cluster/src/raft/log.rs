@@ -1,22 +1,26 @@
-//! The durable log: one redb file with entries, hard state and snapshots.
+//! The durable log: one redb file with entries, hard state and snapshots, and a [`journal`] of the
+//! newest entries.
 //!
 //! Every write is one transaction that is on disk when the call returns. Values that hold
 //! cluster content are sealed; what raft itself needs (terms, indices) is plain.
 
+mod batches;
+mod journal;
 #[cfg(test)]
 mod torn;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
-use orch_core::consensus::{Batch, Entry, LogError, LogStore, Restored, Snapshot};
+use orch_core::consensus::{Entry, LogError, LogStore, Restored, Snapshot};
 use orchd_trust::seal::Seal;
 use redb::{
-    Builder, Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
-    WriteTransaction,
+    Builder, Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable,
+    TableDefinition, WriteTransaction,
 };
 use serde::de::DeserializeOwned;
 
+use self::journal::Journal;
 use super::LogFileError;
 use super::record::{EntryRecord, HardStateRecord, Position, SnapshotRecord, decode, encode};
 
@@ -52,6 +56,7 @@ fn builder() -> Builder {
 pub struct Log {
     /// Locked to begin a transaction, and exclusively while the file is made smaller.
     database: Arc<RwLock<Database>>,
+    journal: Arc<Mutex<Journal>>,
     seal: Seal,
     ends: Arc<Mutex<Option<Ends>>>,
 }
@@ -77,6 +82,15 @@ struct Ends {
 }
 
 impl Log {
+    fn new(database: Database, journal: Journal, seal: &Seal) -> Self {
+        Self {
+            database: Arc::new(RwLock::new(database)),
+            journal: Arc::new(Mutex::new(journal)),
+            seal: seal.clone(),
+            ends: Arc::default(),
+        }
+    }
+
     /// Makes the log of the member `id` in the empty folder `dir`, which begins with `snapshot`.
     pub fn create(
         dir: &Path,
@@ -85,11 +99,8 @@ impl Log {
         snapshot: SnapshotRecord,
     ) -> Result<Self, LogFileError> {
         orchd_trust::durable::create_dir(dir).map_err(|e| LogFileError::io(dir, e))?;
-        let log = Self {
-            database: Arc::new(RwLock::new(builder().create(dir.join(DATABASE))?)),
-            seal: seal.clone(),
-            ends: Arc::default(),
-        };
+        let database = builder().create(dir.join(DATABASE))?;
+        let log = Self::new(database, Journal::open(dir)?, seal);
         log.start_over(id, &snapshot)?;
         orchd_trust::durable::sync_dir(dir).map_err(|e| LogFileError::io(dir, e))?;
         Ok(log)
@@ -119,47 +130,15 @@ impl Log {
 
     /// Opens the log in `dir`.
     pub fn open(dir: &Path, seal: &Seal) -> Result<Self, LogFileError> {
-        Ok(Self {
-            database: Arc::new(RwLock::new(builder().open(dir.join(DATABASE))?)),
-            seal: seal.clone(),
-            ends: Arc::default(),
-        })
+        let database = builder().open(dir.join(DATABASE))?;
+        let log = Self::new(database, Journal::open(dir)?, seal);
+        log.replay_journal()?;
+        Ok(log)
     }
 
     /// Raft id of the member that the log belongs to.
     pub fn member(&self) -> Result<u64, LogFileError> {
         self.read(|tx| meta(tx, MEMBER))
-    }
-
-    /// Makes a batch durable.
-    pub fn persist(&self, batch: &Batch) -> Result<(), LogFileError> {
-        self.write(|tx| {
-            if let Some(snapshot) = &batch.snapshot {
-                let record = SnapshotRecord::from(snapshot);
-                tx.delete_table(ENTRIES)?;
-                tx.delete_table(SNAPSHOTS)?;
-                let position = encode(&record.position)?;
-                tx.open_table(META)?
-                    .insert(COMPACTED, position.as_slice())?;
-                self.put_snapshot(tx, &record)?;
-            }
-            let mut entries = tx.open_table(ENTRIES)?;
-            if let Some(first) = batch.entries.first() {
-                entries.retain_in(first.index.., |_, _| false)?;
-            }
-            for entry in &batch.entries {
-                let plain = encode(&EntryRecord::from(entry))?;
-                let sealed = self.seal(&entry_context(entry.index), &plain)?;
-                entries.insert(entry.index, sealed.as_slice())?;
-            }
-            if let Some(state) = &batch.hard_state {
-                let record = encode(&HardStateRecord::from(state))?;
-                tx.open_table(META)?.insert(HARD_STATE, record.as_slice())?;
-            }
-            Ok(())
-        })?;
-        *self.known_ends() = None;
-        Ok(())
     }
 
     /// Adds `snapshot`, and drops what is before it and not `kept`. Other writes can come in
@@ -269,13 +248,22 @@ impl Log {
         })
     }
 
-    /// One durable transaction: redb's default durability syncs before `commit` returns.
+    /// One durable transaction.
     pub fn write(
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<(), LogFileError>,
     ) -> Result<(), LogFileError> {
+        self.transact(Durability::Immediate, change)
+    }
+
+    fn transact(
+        &self,
+        durability: Durability,
+        change: impl FnOnce(&WriteTransaction) -> Result<(), LogFileError>,
+    ) -> Result<(), LogFileError> {
         let database = self.database();
-        let tx = database.begin_write()?;
+        let mut tx = database.begin_write()?;
+        tx.set_durability(durability)?;
         change(&tx)?;
         Ok(tx.commit()?)
     }

@@ -161,6 +161,28 @@ async fn acknowledged_entries_survive_a_kill() {
 }
 
 #[tokio::test]
+async fn journal_is_used_only_at_a_level_that_excludes_older_releases() {
+    for (level, uses_journal) in [(Level::FIFTH, false), (Level::SIXTH, true)] {
+        let (dir, copy) = (new_log(), tempfile::tempdir().unwrap());
+        let running = Running::start(dir.path());
+        let cluster = at_level(cluster(1000, 10), level);
+        running.raft.propose(&[cluster]).await.unwrap();
+        let written = running.raft.propose(&[node(1)]).await.unwrap();
+        // The files as a crash would leave them.
+        let seal = orchd_trust::fixtures::seal(dir.path());
+        let has_the_write = |files: &[&str]| {
+            for file in files {
+                std::fs::copy(dir.path().join(file), copy.path().join(file)).unwrap();
+            }
+            let log = Log::open(copy.path(), &seal).unwrap();
+            log.last_index().unwrap() == written.version()
+        };
+        assert_eq!(has_the_write(&["log.redb"]), !uses_journal);
+        assert!(has_the_write(&["log.redb", "journal"]));
+    }
+}
+
+#[tokio::test]
 async fn last_applied_entry_is_saved_for_the_next_start() {
     let dir = new_log();
     let storage = || Storage::open(dir.path(), &orchd_trust::fixtures::seal(dir.path())).unwrap();
@@ -369,11 +391,15 @@ async fn restored_cluster_skips_versions_that_nodes_may_already_know() {
 
 /// The same cluster, at a level that this orchd does not support.
 fn newer(change: Change) -> Change {
+    at_level(change, Level(Level::CURRENT.0 + 1))
+}
+
+fn at_level(change: Change, level: Level) -> Change {
     let Change::Put(Object::Cluster(cluster)) = change else {
         panic!("a cluster")
     };
     let mut cluster = Cluster::clone(&cluster);
-    cluster.level = Level(Level::CURRENT.0 + 1);
+    cluster.level = level;
     Change::Put(cluster.into())
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use orch_core::consensus::{HardState, Member, Settings};
+use orch_core::consensus::{Batch, HardState, Member, Settings};
 use orch_core::store::Entropy;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -18,7 +18,7 @@ use crate::raft::record;
 const SECTOR: usize = 512;
 const POWER_CUTS: u64 = 200;
 
-/// A simulated disk, shared by the log and the test.
+/// A file on a simulated disk, shared by the log and the test.
 #[derive(Debug, Clone, Default)]
 struct Disk(Arc<Mutex<Content>>);
 
@@ -30,6 +30,8 @@ struct Content {
     unsynced: Vec<(usize, Vec<u8>)>,
     /// Operations until the power fails. After that, all of them fail.
     left: Option<u64>,
+    syncs: usize,
+    synced_bytes: usize,
 }
 
 impl Disk {
@@ -95,7 +97,10 @@ impl StorageBackend for Disk {
     fn sync_data(&self) -> io::Result<()> {
         let mut content = self.powered()?;
         content.synced = content.seen.clone();
-        content.unsynced.clear();
+        content.syncs += 1;
+        for (_, data) in std::mem::take(&mut content.unsynced) {
+            content.synced_bytes += data.len();
+        }
         Ok(())
     }
 
@@ -146,11 +151,17 @@ impl Held {
         held
     }
 
-    /// Some entries in a new term, at the end or replacing the last ones.
+    /// Some entries at the end. In a new term, they may replace the last ones.
     fn next_batch(&self, dice: &mut StdRng) -> Batch {
         let last = self.entries.keys().last().copied().unwrap_or(1);
-        let first = dice.random_range(last.saturating_sub(3).max(2)..=last + 1);
-        let term = self.hard_state.term + 1;
+        let HardState {
+            mut term, mut vote, ..
+        } = self.hard_state;
+        let mut first = last + 1;
+        if dice.random_bool(0.3) {
+            first = dice.random_range(last.saturating_sub(3).max(2)..=first);
+            (term, vote) = (term + 1, dice.random());
+        }
         let entries = (first..first + dice.random_range(1..5)).map(|index| Entry {
             index,
             term,
@@ -162,7 +173,7 @@ impl Held {
             entries: entries.collect(),
             hard_state: Some(HardState {
                 term,
-                vote: dice.random(),
+                vote,
                 commit: first - 1,
                 ..HardState::default()
             }),
@@ -170,12 +181,39 @@ impl Held {
     }
 }
 
-fn log_on(disk: &Disk, seal: &Seal) -> Log {
-    let database = redb::Builder::new().create_with_backend(disk.clone());
-    Log {
-        database: Arc::new(RwLock::new(database.unwrap())),
-        seal: seal.clone(),
-        ends: Arc::default(),
+/// The two files of a log.
+#[derive(Default)]
+struct Files {
+    database: Disk,
+    journal: Disk,
+}
+
+impl Files {
+    /// With a new log.
+    fn found(seal: &Seal) -> (Self, Log) {
+        let files = Self::default();
+        let log = files.open(seal);
+        let state = record::encode(&orch_core::store::State::default()).unwrap();
+        log.start_over(1, &record::founding_snapshot(1, state))
+            .unwrap();
+        (files, log)
+    }
+
+    fn open(&self, seal: &Seal) -> Log {
+        let database = builder().create_with_backend(self.database.clone());
+        let journal = Journal::on(self.journal.clone());
+        let log = Log::new(database.unwrap(), journal.unwrap(), seal);
+        log.replay_journal().unwrap();
+        log
+    }
+
+    /// Cuts the power, so that closing a log writes nothing. Returns the files after it is back.
+    fn restart(&self, dice: &mut StdRng) -> Self {
+        let [database, journal] = [&self.database, &self.journal].map(|file| {
+            file.content().left = Some(0);
+            file.restart(dice)
+        });
+        Self { database, journal }
     }
 }
 
@@ -184,26 +222,22 @@ fn log_batch_is_written_completely_or_not_at_all_at_a_power_cut() {
     let dir = tempfile::tempdir().unwrap();
     let seal = orchd_trust::fixtures::seal(dir.path());
     let mut dice = StdRng::seed_from_u64(1);
-    let mut disk = Disk::default();
-    let mut log = log_on(&disk, &seal);
-    let state = record::encode(&orch_core::store::State::default()).unwrap();
-    log.start_over(1, &record::founding_snapshot(1, state))
-        .unwrap();
+    let (mut files, mut log) = Files::found(&seal);
     let mut held = Held::of(&log);
     let (mut kept, mut lost) = (0, 0);
     for _ in 0..POWER_CUTS {
-        disk.content().left = Some(dice.random_range(0..60));
+        files.database.content().left = Some(dice.random_range(0..60));
+        files.journal.content().left = Some(dice.random_range(0..10));
         let undecided = loop {
             let batch = held.next_batch(&mut dice);
             let after = held.with(&batch);
-            if log.persist(&batch).is_err() {
+            if log.persist_with_journal(&batch).is_err() {
                 break after;
             }
             held = after;
         };
-        drop(log);
-        disk = disk.restart(&mut dice);
-        log = log_on(&disk, &seal);
+        files = files.restart(&mut dice);
+        log = files.open(&seal);
         let found = Held::of(&log);
         if found == undecided {
             kept += 1;
@@ -225,11 +259,7 @@ fn member_starts_after_a_power_cut_during_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let seal = orchd_trust::fixtures::seal(dir.path());
     let mut dice = StdRng::seed_from_u64(1);
-    let state = record::encode(&orch_core::store::State::default()).unwrap();
-    let full = Disk::default();
-    let log = log_on(&full, &seal);
-    log.start_over(1, &record::founding_snapshot(1, state))
-        .unwrap();
+    let (full, log) = Files::found(&seal);
     let entries = (2..=LAST).map(|index| Entry {
         index,
         term: 1,
@@ -250,12 +280,12 @@ fn member_starts_after_a_power_cut_during_a_compaction() {
     };
     let mut found = BTreeSet::new();
     for _ in 0..POWER_CUTS {
-        let disk = full.restart(&mut dice);
-        let log = log_on(&disk, &seal);
-        disk.content().left = Some(dice.random_range(0..120));
+        let files = full.restart(&mut dice);
+        let log = files.open(&seal);
+        files.database.content().left = Some(dice.random_range(0..120));
         let compacted = log.compact(&snapshot, kept).and_then(|()| log.shrink());
         drop((log, compacted));
-        let log = log_on(&disk.restart(&mut dice), &seal);
+        let log = files.restart(&mut dice).open(&seal);
         let applied = log.newest_snapshot().unwrap().get_metadata().index;
         let settings = Settings {
             id: 1,
@@ -268,4 +298,68 @@ fn member_starts_after_a_power_cut_during_a_compaction() {
     }
     let between = [(1, 2), (LAST, 2), (LAST, 258), (LAST, 514), (LAST, 598)];
     assert_eq!(found, BTreeSet::from(between));
+}
+
+/// What a member writes for the entry of a small change.
+fn small_write(index: u64) -> Batch {
+    let entry = Entry {
+        index,
+        term: 1,
+        data: vec![7; 1500].into(),
+        ..Entry::default()
+    };
+    Batch {
+        snapshot: None,
+        entries: vec![entry],
+        hard_state: Some(HardState {
+            term: 1,
+            commit: index - 1,
+            ..HardState::default()
+        }),
+    }
+}
+
+#[test]
+fn sequential_writes_cost_one_sync_and_under_two_blocks_each_and_survive_a_power_cut() {
+    // The journal fills twice.
+    const WRITES: usize = 600;
+    let dir = tempfile::tempdir().unwrap();
+    let seal = orchd_trust::fixtures::seal(dir.path());
+    let (files, log) = Files::found(&seal);
+    let total = |count: fn(&Content) -> usize| {
+        count(&files.database.content()) + count(&files.journal.content())
+    };
+    let (syncs, bytes) = (total(|c| c.syncs), total(|c| c.synced_bytes));
+    for index in (2..).take(WRITES) {
+        log.persist_with_journal(&small_write(index)).unwrap();
+    }
+    let syncs = total(|c| c.syncs) - syncs;
+    let bytes = (total(|c| c.synced_bytes) - bytes) / WRITES;
+    // The database also syncs when its file grows.
+    assert!((WRITES..WRITES + 5).contains(&syncs), "{syncs} syncs");
+    assert!(bytes < 2 * journal::BLOCK, "{bytes} bytes for each write");
+    let held = Held::of(&log);
+    let mut dice = StdRng::seed_from_u64(1);
+    let files = files.restart(&mut dice);
+    let log = files.open(&seal);
+    assert!(Held::of(&log) == held);
+    // This overwrites a record that was replayed.
+    let next = small_write(WRITES as u64 + 2);
+    log.persist_with_journal(&next).unwrap();
+    assert!(Held::of(&files.restart(&mut dice).open(&seal)) == held.with(&next));
+}
+
+#[test]
+fn closed_log_is_complete_without_its_journal_and_can_shrink_before() {
+    let dir = tempfile::tempdir().unwrap();
+    let seal = orchd_trust::fixtures::seal(dir.path());
+    let (mut files, log) = Files::found(&seal);
+    log.persist_with_journal(&small_write(2)).unwrap();
+    log.shrink().unwrap();
+    log.persist_with_journal(&small_write(3)).unwrap();
+    let held = Held::of(&log);
+    drop(log);
+    files.journal = Disk::default();
+    let files = files.restart(&mut StdRng::seed_from_u64(1));
+    assert!(Held::of(&files.open(&seal)) == held);
 }
