@@ -1,7 +1,7 @@
 //! How long the engine takes to answer orchd's own requests, for metrics.
 
 use std::sync::LazyLock;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -39,18 +39,62 @@ pub(super) fn route(path: &str) -> &'static str {
     ROUTES.into_iter().find(fits).unwrap_or("other")
 }
 
+/// A request that is given up after this time has stalled. Earlier, its result was no longer needed.
+const SLOW: Duration = Duration::from_secs(30);
+
+/// A request that waits for the engine. A timeout drops it, so that is when a stall must be recorded.
+struct Pending {
+    route: &'static str,
+    began: Instant,
+    has_response: bool,
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        let (route, waited) = (self.route, self.began.elapsed());
+        let has_stalled = !self.has_response && waited >= SLOW;
+        if has_stalled {
+            tracing::warn!(
+                route,
+                ?waited,
+                "the container engine did not respond to a request"
+            );
+        }
+        // Requests that were canceled early would make the engine look faster than it is.
+        if self.has_response || has_stalled {
+            (REQUEST_SECONDS.get_or_create(&[("route", route)])).observe(waited.as_secs_f64());
+        }
+    }
+}
+
 /// Waits for an answer, and records the time.
 pub(super) async fn timed<T>(route: &'static str, answer: impl Future<Output = T>) -> T {
-    let began = Instant::now();
+    let mut pending = Pending {
+        route,
+        began: Instant::now(),
+        has_response: false,
+    };
     let answer = answer.await;
-    let seconds = began.elapsed().as_secs_f64();
-    (REQUEST_SECONDS.get_or_create(&[("route", route)])).observe(seconds);
+    pending.has_response = true;
     answer
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn request_that_times_out_is_recorded_but_one_that_is_canceled_early_is_not() {
+        for (route, waited, is_recorded) in [("stall", SLOW, true), ("early", SLOW / 10, false)] {
+            drop(Pending {
+                route,
+                began: Instant::now().checked_sub(waited).unwrap(),
+                has_response: false,
+            });
+            let histogram = REQUEST_SECONDS.get(&[("route", route)]);
+            assert_eq!(histogram.is_some(), is_recorded, "{route}");
+        }
+    }
 
     #[test]
     fn routes_have_no_names_of_objects() {
