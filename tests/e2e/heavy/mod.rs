@@ -4,6 +4,7 @@ mod branches;
 mod clones;
 mod database;
 mod disaster;
+mod many_nodes;
 mod memory;
 mod old_rsync;
 mod patroni;

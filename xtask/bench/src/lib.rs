@@ -21,6 +21,7 @@ mod machine;
 mod many;
 mod measure;
 mod monitoring;
+mod nodes;
 mod paths;
 mod plain;
 mod plot;
@@ -64,6 +65,8 @@ pub enum Subject {
     Programs,
     /// Managers, compared with Docker Swarm's
     Cluster,
+    /// Idle cost of the leader and of a worker with 4 to 32 real nodes
+    Nodes,
     /// Time until containers run and until they are removed, compared with Docker Swarm and plain
     /// containers
     Starting,
@@ -222,6 +225,7 @@ fn measure(options: &Options, run: &mut Run) -> Result<Results> {
         Subject::Growth => growth::run(run, options.services),
         Subject::Balance => balance::run(run),
         Subject::Cluster => cluster::run(run),
+        Subject::Nodes => nodes::run(run),
         Subject::Starting => starting::run(run),
         Subject::Shares => shares::run(run),
         Subject::Monitoring => monitoring::run(run),

@@ -1,11 +1,14 @@
 //! The CPU time and memory of the lab's daemons.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use nix::time::ClockId;
 use nix::unistd::Pid;
+use orch_lab::lab::links::UPLINK;
 use orch_lab::lab::{Daemon, Host};
 use xtask_base::wait::{self, secs};
 
@@ -21,6 +24,17 @@ pub struct Process(Pid);
 pub struct Usage {
     pub cpu_percent: f64,
     pub megabytes: f64,
+    pub wakeups_per_second: f64,
+    /// Of the whole host, in both directions.
+    pub uplink_bytes_per_second: f64,
+}
+
+/// What a process has used since its start.
+struct Counters {
+    cpu_seconds: f64,
+    /// By thread, because a thread's count ends with it.
+    wakeups: BTreeMap<OsString, f64>,
+    uplink_bytes: f64,
 }
 
 impl Process {
@@ -38,6 +52,23 @@ impl Process {
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
         Ok(kib.context("the daemon has ended")? * 1024.0 / 1e6)
+    }
+
+    fn counters(self) -> Result<Counters> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.0))?.flatten();
+        let wakeups = threads.filter_map(|thread| {
+            let status = fs::read_to_string(thread.path().join("status")).ok()?;
+            let count = numbers_after(&status, "voluntary_ctxt_switches:").pop()?;
+            Some((thread.file_name(), count))
+        });
+        let devices = fs::read_to_string(format!("/proc/{}/net/dev", self.0))?;
+        // Each direction has eight columns, and begins with its bytes.
+        let uplink = numbers_after(&devices, &format!("{UPLINK}:"));
+        Ok(Counters {
+            cpu_seconds: self.cpu_seconds()?,
+            wakeups: wakeups.collect(),
+            uplink_bytes: uplink.iter().step_by(8).sum(),
+        })
     }
 
     /// Waits for one `interval` in which the process is mostly idle, but at most for two seconds.
@@ -67,16 +98,31 @@ impl Process {
 /// Waits for the sampler's warm-up, and then measures all processes over the same interval.
 pub fn idle(processes: &[Process]) -> Result<Vec<Usage>> {
     thread::sleep(WARM_UP);
-    let before = Vec::from_iter(processes.iter().map(|process| process.cpu_seconds()));
+    let before = Vec::from_iter(processes.iter().map(|process| process.counters()));
     let began = Instant::now();
     thread::sleep(IDLE);
     let usages = processes.iter().zip(before).map(|(process, before)| {
+        let (before, after) = (before?, process.counters()?);
+        let seconds = began.elapsed().as_secs_f64();
+        let wakeups = (after.wakeups.iter())
+            .map(|(thread, count)| count - before.wakeups.get(thread).unwrap_or(&0.0));
         Ok(Usage {
-            cpu_percent: (process.cpu_seconds()? - before?) / began.elapsed().as_secs_f64() * 100.0,
+            cpu_percent: (after.cpu_seconds - before.cpu_seconds) / seconds * 100.0,
             megabytes: process.megabytes()?,
+            wakeups_per_second: wakeups.sum::<f64>() / seconds,
+            uplink_bytes_per_second: (after.uplink_bytes - before.uplink_bytes) / seconds,
         })
     });
     usages.collect()
+}
+
+/// The numbers on the line that begins with `label`.
+fn numbers_after(text: &str, label: &str) -> Vec<f64> {
+    let line = text
+        .lines()
+        .find_map(|line| line.trim().strip_prefix(label));
+    let words = line.unwrap_or_default().split_whitespace();
+    words.filter_map(|word| word.parse().ok()).collect()
 }
 
 /// This machine's number for the process that has the number `inner` on a host.

@@ -50,6 +50,9 @@ const LONG: &[&str] = &[
     "matrix::every_cell_of_the_connectivity_matrix_answers",
 ];
 
+/// Modules whose scenarios are not killed after a quarter of an hour.
+const UP_TO_AN_HOUR: &[&str] = &["heavy::many_nodes::"];
+
 /// Scenarios that measure times or need the whole machine. They run one at a time, after all
 /// others. So do the heavy ones.
 const ALONE: &[&str] = &[
@@ -237,9 +240,10 @@ fn isolated(program: &Program, place: &str) -> Result<Cmd> {
 
 fn play_one(program: &Program, name: &str, place: &str) -> Result<Played> {
     let mut lines = Vec::new();
+    let is_long = UP_TO_AN_HOUR.iter().any(|prefix| name.starts_with(prefix));
     let status = isolated(program, place)?
         .args(["--exact", name, "--show-output"])
-        .limit(secs(900))
+        .limit(secs(if is_long { 3600 } else { 900 }))
         .follow(|line| lines.push(line.to_owned()));
     isolation::clean(place)?;
     interrupt::check()?;

@@ -219,6 +219,11 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             wire::decode_request("acknowledgement", &request.into_inner().acknowledgement)?;
         tracing::debug!(%node, version = said.version, "data plane in force");
         self.acknowledged.send_if_modified(|known| {
+            // Removed nodes make room for new ones, so that replacing servers accumulates nothing.
+            if !known.contains_key(&node) {
+                let state = self.manager.state();
+                known.retain(|id, _| state.node(id).is_some());
+            }
             let known = known.entry(node).or_default();
             let is_newer = said.version >= known.version && said != *known;
             if is_newer {

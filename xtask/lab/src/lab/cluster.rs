@@ -9,7 +9,7 @@ use super::orchctl;
 /// Initialises the swarm on the first host and makes the other hosts join it. The first `managers`
 /// hosts become managers. Waits until all nodes are ready.
 pub fn form(hosts: &[Host], managers: usize) -> Result<()> {
-    let Some((&first, others)) = hosts.split_first() else {
+    let Some(&first) = hosts.first() else {
         return Ok(());
     };
     let mut init = orchctl(first).args(["swarm", "init", "--advertise-addr", &first.address()]);
@@ -17,6 +17,12 @@ pub fn form(hosts: &[Host], managers: usize) -> Result<()> {
         init = init.args(["--listen-addr", &first.local_address()]);
     }
     init.ok()?;
+    add(hosts, 1, managers)
+}
+
+/// Lets the hosts after the first `members` join, and waits until all nodes are ready.
+pub(super) fn add(hosts: &[Host], members: usize, managers: usize) -> Result<()> {
+    let (first, others) = (hosts[0], &hosts[members..]);
     let token = |role| {
         orchctl(first)
             .args(["swarm", "join-token", "-q", role])

@@ -9,6 +9,7 @@
 pub mod bank;
 mod cluster;
 pub mod congestion;
+pub mod crowd;
 mod daemons;
 mod delay;
 pub mod environment;
