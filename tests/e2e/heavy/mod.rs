@@ -14,5 +14,6 @@ mod repository;
 mod restic;
 mod s3;
 mod sentinel;
+mod soak;
 mod teardown;
 mod transfer;

@@ -104,7 +104,14 @@ fn run_program(
 /// Fetches what only some scenarios need. A scenario's namespace has no route to a registry.
 fn download_for(suite: Suite, names: &[String]) -> Result<()> {
     let has = |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
-    if has("https::") || has("proxy::") || has("visitors::") || has("page::project::") {
+    let with_traefik = [
+        "https::",
+        "proxy::",
+        "visitors::",
+        "page::project::",
+        "heavy::soak::",
+    ];
+    if with_traefik.into_iter().any(has) {
         lab::proxies::TRAEFIK.prepare()?;
     }
     if names.iter().any(|name| name.contains("rented")) {

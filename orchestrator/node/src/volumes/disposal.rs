@@ -75,7 +75,15 @@ impl Volumes {
         // An operation that is short of space must not continue while the trash is being emptied.
         let _sweeping = self.sweeping.acquire().await?;
         let mut is_pending = false;
-        for volume in self.engine.volumes().await? {
+        // Read before the list, which lacks the volume of a restore that begins meanwhile.
+        let restored = Vec::from_iter(self.restore_sources().keys().cloned());
+        let volumes = self.engine.volumes().await?;
+        for key @ (_, name) in &restored {
+            if !volumes.iter().any(|volume| volume.name == *name) {
+                self.restore_sources().remove(key);
+            }
+        }
+        for volume in volumes {
             let Some(layout) = Layout::of(&volume) else {
                 continue;
             };

@@ -229,7 +229,8 @@ impl Restic {
     pub async fn back_up(&self, new: NewSnapshot) -> Result<String> {
         let time = jiff::Timestamp::from_nanosecond(new.time.as_nanos().into())?;
         let time = time.strftime("%F %T%.f").to_string();
-        let mut arguments = vec!["backup", "--json", "."];
+        // Each repository has a cache of its own. This removes those that were unused for 30 days.
+        let mut arguments = vec!["backup", "--json", ".", "--cleanup-cache"];
         arguments.extend(["--host", &new.host, "--time", &time]);
         arguments.extend(new.tags.iter().flat_map(|tag| ["--tag", tag]));
         let parent = new.parent.as_deref();
