@@ -28,7 +28,9 @@ impl<'a> Scene<'a> {
         scene.operator.add_repository(&scene.repository(), "")?;
         scene.says(
             "orchctl compose up -d; orchctl compose up -d --renew-anon-volumes app
-             orchctl compose exec -T app sh -c 'for d in named anonymous uploads; do echo $d >/$d/row; done'
+             for d in named anonymous uploads; do
+                 orchctl compose exec -T app sh -c \"echo $d >/$d/row\"
+             done
              orchctl compose exec -T cache touch /cache/row; echo branch >code/version",
             &[],
         )?;

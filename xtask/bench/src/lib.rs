@@ -107,8 +107,8 @@ pub struct Options {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=60))]
     pub seconds: u32,
     /// Measure only a part, and do not save the results. `datapath`: any text in the name of a path
-    /// or a metric, such as `floating`. `cluster`: `idle`. `growth`: `orchd`. `compose`: `commands`.
-    /// `volumes`: `clones`
+    /// or a metric, such as `floating`. `cluster`: `idle`. `growth`: `orchd`. `compose`:
+    /// `commands`. `volumes`: `clones`
     #[arg(long)]
     pub only: Option<String>,
     /// Also measure this commit, in turns with the checkout; for `datapath`, `cluster`, `starting`

@@ -66,19 +66,8 @@ pub(super) fn destination(
             return Destination::Wait(Cause::WaitsForOperation.with(&why), None);
         }
     }
-    if let Some(obstacle) = binding.obstacle(tx) {
-        if binding
-            .volumes()
-            .iter()
-            .any(|volume| volume.clone_error().is_some())
-        {
-            return Destination::Wait(Cause::CloneFailed.with(&obstacle), None);
-        }
-        return wait(obstacle, None);
-    } else if let Some(why) = binding.awaited_clone(tx)
-        && !planted::is(Fault::StartBeforeClone)
-    {
-        return Destination::Wait(Cause::WaitsForOperation.with(&why), None);
+    if let Some(problem) = missing_data(tx, binding) {
+        return Destination::Wait(problem, None);
     }
     let Some(index) = binding.owner().and_then(|id| index_of(nodes, id)) else {
         return Destination::Anywhere;
@@ -102,6 +91,21 @@ pub(super) fn destination(
             wait(binding.describe(tx).unwrap_or(own), Some(&home.node.id))
         }
     }
+}
+
+/// Why no node has the data that a task needs.
+fn missing_data(tx: &Tx<'_>, binding: &Binding) -> Option<Problem> {
+    if let Some(obstacle) = binding.obstacle(tx) {
+        let mut volumes = binding.volumes().iter();
+        if volumes.any(|volume| volume.clone_error().is_some()) {
+            return Some(Cause::CloneFailed.with(&obstacle));
+        }
+        return Some(Cause::WaitsForVolume.with(&obstacle));
+    }
+    if planted::is(Fault::StartBeforeClone) {
+        return None;
+    }
+    Some(Cause::WaitsForOperation.with(&binding.awaited_clone(tx)?))
 }
 
 /// While a move is delayed, a replica runs on the node that it should leave, and not nowhere.

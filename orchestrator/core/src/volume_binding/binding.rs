@@ -258,7 +258,6 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
     }
     let name = &volume.name;
     let adopt = || how_to_adopt(state, name);
-    let forget = format!("start without the data with \"orchctl volume forget {name}\"");
     if let Some(order) = volume.unfilled_clone() {
         let (source, error) = (&order.source, order.error.as_ref()?);
         return Some(format!(
@@ -266,16 +265,7 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         ));
     }
     let Some(current) = &volume.current else {
-        let mut failed = volume.outcome.iter().filter(|outcome| !outcome.is_success);
-        let failed = failed.find(|outcome| outcome.kind == OperationKind::Restore);
-        return match (failed, volume.candidates.join(", ").as_str()) {
-            (Some(_), _) => Some(format!("its restore has failed: repeat it, or {forget}")),
-            (None, "") => None,
-            (None, nodes) if may_have_backup(state, volume) => {
-                Some(format!("it exists on {nodes}: {RECOVER}, or {}", adopt()))
-            }
-            (None, nodes) => Some(format!("it exists on {nodes}: {}", adopt())),
-        };
+        return without_current_copy(state, volume);
     };
     let host = &current.place.hostname;
     let (fault, repair) = match (state.node(&current.place.node), &current.fault) {
@@ -314,7 +304,7 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         repair,
         may_have_backup(state, volume).then_some(restore),
         has_other.then(adopt),
-        Some(forget),
+        Some(how_to_forget(name)),
     ];
     let ways: Vec<String> = ways.into_iter().flatten().collect();
     let ways = ways.join(", or ");
@@ -325,6 +315,28 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
             None => format!("{fault}: {ways}"),
         },
     )
+}
+
+/// The same for a volume that has no copy yet. Usually its first task may create one.
+fn without_current_copy(state: &State, volume: &Volume) -> Option<String> {
+    let adopt = || how_to_adopt(state, &volume.name);
+    let mut failed = volume.outcome.iter().filter(|outcome| !outcome.is_success);
+    let failed = failed.find(|outcome| outcome.kind == OperationKind::Restore);
+    match (failed, volume.candidates.join(", ").as_str()) {
+        (Some(_), _) => Some(format!(
+            "its restore has failed: repeat it, or {}",
+            how_to_forget(&volume.name)
+        )),
+        (None, "") => None,
+        (None, nodes) if may_have_backup(state, volume) => {
+            Some(format!("it exists on {nodes}: {RECOVER}, or {}", adopt()))
+        }
+        (None, nodes) => Some(format!("it exists on {nodes}: {}", adopt())),
+    }
+}
+
+fn how_to_forget(name: &str) -> String {
+    format!("start without the data with \"orchctl volume forget {name}\"")
 }
 
 /// Whether a restore would replace a copy whose tasks may still acknowledge writes.

@@ -126,7 +126,8 @@ fn check_source(state: &State, name: &str, is_from_backup: bool) -> Result<Volum
         return Ok(source);
     };
     Err(format!(
-        "{obstacle}. To copy its backup instead, use \"--data-from STACK@backup\" or \"orchctl volume restore --as\""
+        "{obstacle}. To copy its backup instead, use \"--data-from STACK@backup\" or \"orchctl \
+         volume restore --as\""
     ))
 }
 

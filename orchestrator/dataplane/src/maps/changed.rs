@@ -83,13 +83,8 @@ impl ChangedEntries {
         if !old_networks.is_empty() && share_range(&old_networks, kept.map(|(_, kept)| kept)) {
             return None;
         }
-        let without_entries = |networks: &OrdMap<Vni, OverlayNetwork>| DesiredNetwork {
-            version: *version,
-            networks: networks.clone(),
-            awaited: awaited.clone(),
-            ..DesiredNetwork::default()
-        };
-        let (mut old, mut new) = (without_entries(&before.networks), without_entries(networks));
+        let (mut old, mut new) = (without_entries(before), without_entries(now));
+        old.version = *version;
         (old.endpoints, new.endpoints) = differing(&before.endpoints, endpoints);
         (old.frontends, new.frontends) = differing(&before.frontends, frontends);
         (old.names, new.names) = differing(&before.names, names);
@@ -176,6 +171,16 @@ impl ChangedEntries {
                 || project.is_some_and(|name| changed.project_names.contains_key(name))
                 || (has_other_names && !desired.project_names.is_empty())
         })
+    }
+}
+
+/// What the entries of a state need in order to be compiled.
+fn without_entries(desired: &DesiredNetwork) -> DesiredNetwork {
+    DesiredNetwork {
+        version: desired.version,
+        networks: desired.networks.clone(),
+        awaited: desired.awaited.clone(),
+        ..DesiredNetwork::default()
     }
 }
 

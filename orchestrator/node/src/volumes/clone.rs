@@ -101,7 +101,8 @@ impl Worker {
             let needed = space_for_clone(bytes, total);
             ensure!(
                 free >= needed,
-                "a copy must leave a fifth of the disk free, so {} needs {} and has only {}: remove unused branches or volumes",
+                "a copy must leave a fifth of the disk free, so {} needs {} and has only {}: \
+                 remove unused branches or volumes",
                 crate::host::name(),
                 decimal_size(needed),
                 decimal_size(free)

@@ -65,8 +65,8 @@ pub(super) async fn directories(
 
 /// What the user of a branch should know about a request. The leader reports a refusal.
 pub(super) fn notices(state: &store::State, submission: &Submission) -> Vec<String> {
-    if !matches!(&submission.request.operation, Operation::Deploy(deployment) if deployment.branch.is_some())
-    {
+    let operation = &submission.request.operation;
+    if !matches!(operation, Operation::Deploy(deployment) if deployment.branch.is_some()) {
         return Vec::new();
     }
     submission

@@ -125,11 +125,7 @@ impl<'a> Survey<'a> {
         deployed.volumes.truncate(existing_volumes);
         files.imports.retain(|_| purpose != Purpose::Restart);
         problems.extend(&files.problems);
-        // Dependencies keep their anonymous volumes.
-        let renewed = match args.renew_anon_volumes {
-            true => project.select(&args.services, false)?,
-            false => BTreeSet::new(),
-        };
+        let renewed = renewed_services(project, args)?;
         let adopted = host::former_volumes(&cluster.client, &project.name, &deployed.services);
         let adopted = problems.note(adopted.await).unwrap_or_default();
         let mut plan = first_plan(project, (&deployed, &files), adopted, &renewed);
@@ -424,6 +420,14 @@ fn orphan_handling(args: &ComposeUp, purpose: Purpose) -> Handling {
         Purpose::Up | Purpose::DryRun => Handling::AsConfigured,
         Purpose::OneOff | Purpose::Restart => Handling::Keep,
     }
+}
+
+/// The services that get new anonymous volumes. Their dependencies keep theirs.
+fn renewed_services(project: &Project, args: &ComposeUp) -> Result<BTreeSet<String>> {
+    if !args.renew_anon_volumes {
+        return Ok(BTreeSet::new());
+    }
+    project.select(&args.services, false)
 }
 
 /// Leaves out tuning that older nodes lack, chooses ports, and applies the flags of a branch.

@@ -146,7 +146,8 @@ pub fn check_data_source(
     } else if branch.is_none() && !stack.record.services.is_empty() {
         // A forgotten -p would otherwise cut production off, and end its backups.
         format!(
-            "project {name} is deployed with its own data, and --data-from replaces none: name a new project with -p"
+            "project {name} is deployed with its own data, and --data-from replaces none: name a \
+             new project with -p"
         )
     } else {
         return Ok(());
@@ -160,7 +161,8 @@ fn end(tx: &mut Tx<'_>, mut stack: Stack, request: &BranchRequest) -> Result<(),
     };
     if request.egress == Egress::Closed {
         return Err(ControlError::FailedPrecondition(format!(
-            "as an ordinary project, {} could call out with the data of {}: confirm that with \"--egress open\"",
+            "as an ordinary project, {} could call out with the data of {}: confirm that with \
+             \"--egress open\"",
             stack.name, branch.source.stack
         )));
     }

@@ -82,7 +82,8 @@ pub(super) fn survey<'a>(
     }
     if source.is_backup && request.is_drill && survey.new.is_empty() {
         return Err(ControlError::FailedPrecondition(format!(
-            "nothing would be restored, because {} has no backup of these services' volumes: see \"orchctl volume ls\"",
+            "nothing would be restored, because {} has no backup of these services' volumes: see \
+             \"orchctl volume ls\"",
             source.stack
         )));
     }
@@ -139,7 +140,8 @@ impl Use<'_> {
             return Ok(());
         };
         Err(format!(
-            "cannot fill {name}: service {} {obstacle}. To start it empty, give it \"x-orch: {{data-from: false}}\"",
+            "cannot fill {name}: service {} {obstacle}. To start it empty, give it \"x-orch: \
+             {{data-from: false}}\"",
             self.key
         ))
     }
@@ -215,7 +217,8 @@ impl Surveyor<'_> {
         let removal = format!("\"orchctl compose -p {project} down --all\"");
         if self.source.is_backup && self.request.is_drill {
             return Err(format!(
-                "volume {name} exists, so its backup would not be restored. To start again, remove the copy with {removal}. To keep its data, leave out --data-from"
+                "volume {name} exists, so its backup would not be restored. To start again, \
+                 remove the copy with {removal}. To keep its data, leave out --data-from"
             ));
         }
         let is_routine = !record.services.is_empty()
@@ -287,7 +290,8 @@ impl Surveyor<'_> {
         {
             None => Ok(()),
             Some(place) => Err(format!(
-                "service {} would write to {place}, which {stack} uses too: put ${{COMPOSE_PROJECT_NAME}} into that name for the copy, or mount it read-only",
+                "service {} would write to {place}, which {stack} uses too: put \
+                 ${{COMPOSE_PROJECT_NAME}} into that name for the copy, or mount it read-only",
                 spec.name
             )),
         }
