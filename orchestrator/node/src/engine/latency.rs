@@ -39,10 +39,10 @@ pub(super) fn route(path: &str) -> &'static str {
     ROUTES.into_iter().find(fits).unwrap_or("other")
 }
 
-/// A request that is given up after this time has stalled. Earlier, its result was no longer needed.
+/// A request that is dropped after this time has stalled. Earlier ones count as canceled.
 const SLOW: Duration = Duration::from_secs(30);
 
-/// A request that waits for the engine. A timeout drops it, so that is when a stall must be recorded.
+/// A request that waits for the engine. A timeout drops it, so that records the stall.
 struct Pending {
     route: &'static str,
     began: Instant,

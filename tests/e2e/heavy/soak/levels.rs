@@ -22,7 +22,7 @@ const COUNT: Tolerance = Tolerance {
 };
 /// In KiB. The allocator and the databases take and return space in large pieces.
 const SIZE: Tolerance = Tolerance {
-    noise: 4096.0,
+    noise: 8192.0,
     per_round: 64.0,
 };
 

@@ -18,7 +18,7 @@ const SMALL_TABLES: [&str; 4] = [
     "--affinity-table-size=1024",
     "--fragment-table-size=1024",
 ];
-/// Hosts that start and join together. Each keeps a CPU busy while the kernel verifies its programs.
+/// Hosts that start and join together. Each needs a CPU while the kernel verifies its programs.
 const AT_ONCE: usize = 8;
 
 /// Makes a cluster of `hosts`, of which the first `members` are in it already. The first three are

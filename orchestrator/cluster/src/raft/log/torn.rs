@@ -335,8 +335,8 @@ fn sequential_writes_cost_one_sync_and_under_two_blocks_each_and_survive_a_power
     }
     let syncs = total(|c| c.syncs) - syncs;
     let bytes = (total(|c| c.synced_bytes) - bytes) / WRITES;
-    // The database also syncs when its file grows.
-    assert!((WRITES..WRITES + 5).contains(&syncs), "{syncs} syncs");
+    // The database also syncs whenever its file doubles.
+    assert!((WRITES..WRITES + 10).contains(&syncs), "{syncs} syncs");
     assert!(bytes < 2 * journal::BLOCK, "{bytes} bytes for each write");
     let held = Held::of(&log);
     let mut dice = StdRng::seed_from_u64(1);
