@@ -53,6 +53,8 @@ pub enum RestoreSource {
 pub struct SnapshotAddress {
     /// The name of its repository's secret.
     pub repository: String,
+    /// The volume that was backed up.
+    pub volume: String,
     /// restic's ID.
     #[serde(rename = "ID")]
     pub id: String,

@@ -121,6 +121,18 @@ pub fn is_of_replica(volume: &str, template: &str) -> bool {
     slot.is_some_and(|slot| slot.parse::<u64>().is_ok())
 }
 
+/// Whether two names are those of one replica's anonymous volume, perhaps in different generations.
+/// `down` and `up` give a service a new generation.
+pub fn is_same_anonymous(first: &str, second: &str, project: &str) -> bool {
+    let without_generation = |volume: &str| {
+        let key = owner_of_anonymous(volume, project)?;
+        let mut parts = volume[project.len() + key.len() + 2..].split('_');
+        let (path, slot) = (parts.next()?, parts.next_back()?);
+        Some(format!("{key}_{path}_{slot}"))
+    };
+    without_generation(first).is_some_and(|name| Some(name) == without_generation(second))
+}
+
 /// The service's key in the name of an anonymous volume, which is
 /// `PROJECT_KEY_PATH-DIGEST[_GENERATION]_SLOT`. Only the project and the key can have underscores.
 pub fn owner_of_anonymous<'a>(volume: &'a str, project: &str) -> Option<&'a str> {
@@ -136,4 +148,18 @@ pub fn owner_of_anonymous<'a>(volume: &'a str, project: &str) -> Option<&'a str>
     }
     let digest = path.rsplit('-').next()?;
     (digest.len() == 8 && is_hexadecimal(digest)).then_some(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anonymous_volume_is_the_same_in_each_generation_but_not_in_another_slot() {
+        let is_same = |other| is_same_anonymous("an_my_app_d-4823e769_1", other, "an");
+        assert!(is_same("an_my_app_d-4823e769_1a2de983aee_1"));
+        assert!(!is_same("an_my_app_d-4823e769_1a2de983aee_2"));
+        assert!(!is_same("an_my_app_e-4823e769_1") && !is_same("an_app_d-4823e769_1"));
+        assert!(!is_same_anonymous("an_data", "an_data", "an"));
+    }
 }

@@ -14,6 +14,8 @@ use crate::{Labels, Names};
 pub struct Record {
     /// The deployed services.
     pub services: BTreeMap<String, Member>,
+    /// The services in the active profiles of its last files, even if they were never created.
+    pub declared: Names,
     /// The flags of the last `up` that has selected each service, as the labels that stand for
     /// them. That command may have failed before the service got those.
     pub settings: BTreeMap<String, Labels>,
@@ -59,6 +61,9 @@ pub struct Member {
     pub created_at: u64,
     /// Whether `compose stop` has stopped it.
     pub is_stopped: bool,
+    /// Whether it is a job or a one-shot that is newer than the project's restored data, perhaps
+    /// the migration that was undone. Only a command that brings the files runs it again.
+    pub is_suspended: bool,
     /// The slots of its replicas. A stopped service starts in them again.
     pub slots: BTreeSet<u64>,
     /// The project's volumes that it mounts.
@@ -162,6 +167,9 @@ impl Record {
         let is_down = self.services.is_empty() && !removed.is_empty();
         self.settings
             .retain(|name, _| !is_down && !removed.contains(name));
+        if is_down {
+            self.declared.clear();
+        }
     }
 
     /// Forgets that the project is a branch once its services and its copied data are gone.

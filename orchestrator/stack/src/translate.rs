@@ -96,6 +96,7 @@ impl Objects {
             wakes_after: labels.contains_key(AFTER).then(|| earlier.collect()),
             created_at: service.created_at,
             is_stopped: service.is_stopped,
+            is_suspended: false,
             slots: service.slots.clone(),
             volumes: Names::new(),
         }
@@ -108,7 +109,10 @@ impl Record {
         let mut known = std::mem::take(&mut self.services);
         for service in &objects.services {
             let mut member = objects.member(service);
-            member.dependencies = known.remove(&service.name).and_then(|old| old.dependencies);
+            if let Some(old) = known.remove(&service.name) {
+                member.dependencies = old.dependencies;
+                member.is_suspended = old.is_suspended;
+            }
             for (mount, names) in &service.mounts {
                 self.take_up_mount(&objects.stack, &mut member, mount, names);
             }

@@ -65,6 +65,22 @@ fn bad_migration_is_undone_on_two_nodes_even_after_a_failed_restore() -> Result<
         says(DATA, &["data: v1 / v1 v1 good good end"])?;
         says("orchctl compose restore --undo --yes", &["Undid"])?;
         says(DATA, &["data: v1 v2 / v1 v2 v2 bad bad end"])?;
+        // The anonymous volume has another name afterwards.
+        says("orchctl compose down; orchctl compose up -d", &[])?;
+        says("orchctl compose restore safe --yes", &["Restored ledger"])?;
+        says(
+            "orchctl compose restart",
+            &["has been restored since it ran"],
+        )?;
+        says(DATA, &["data: v1 / v1 v1 v1 good good end"])?;
+        // In a new deployment, no task has written to the directory yet.
+        says("orchctl compose backup; date +%T >../time", &[])?;
+        says(
+            "orchctl compose down --all --yes; orchctl compose up -d",
+            &[],
+        )?;
+        says("orchctl compose restore --at $(cat ../time) --yes", &[])?;
+        says(DATA, &["good good end"])?;
         says(
             "orchctl audit",
             &["stack.backup", "stack.restore", "stack.undo-restore"],

@@ -338,10 +338,7 @@ fn named_choices(
         };
         choices.insert(name.clone(), choice(state, &request)?);
     }
-    choices.insert(
-        request.new_name.as_ref().unwrap_or(&request.name).clone(),
-        lead,
-    );
+    choices.insert(request.target().clone(), lead);
     Ok(choices)
 }
 
@@ -384,7 +381,7 @@ pub(super) fn restore(
     id: CopyId,
     request: &RestoreRequest,
 ) -> Result<(), ControlError> {
-    let name = request.new_name.as_ref().unwrap_or(&request.name);
+    let name = request.target();
     let refuse = |why: String| {
         ControlError::FailedPrecondition(format!("cannot restore {}: {why}", request.name))
     };

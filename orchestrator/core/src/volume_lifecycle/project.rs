@@ -86,13 +86,13 @@ pub(crate) fn stage(
 ) -> Result<(), String> {
     let mut choices = BTreeMap::new();
     for request in requests {
-        backups::track_for_restore(tx, &request.name);
+        backups::track_for_restore(tx, request.target());
         history::pin(tx, request);
-        withdraw_unrequested_backups(tx, &request.name);
-        choices.insert(request.name.clone(), backups::choice(tx, request)?);
+        withdraw_unrequested_backups(tx, request.target());
+        choices.insert(request.target().clone(), backups::choice(tx, request)?);
     }
     for request in requests {
-        let group = Group::of(tx, [&request.name]);
+        let group = Group::of(tx, [request.target()]);
         let snapshots = group
             .volumes()
             .filter_map(|member| choices.remove_entry(&member.name));
@@ -102,7 +102,7 @@ pub(crate) fn stage(
         } else if let Some(reason) = group.volumes().find_map(|member| busy(tx, member)) {
             return Err(reason);
         }
-        let volume = find(tx, &request.name).map_err(|error| error.to_string())?;
+        let volume = find(tx, request.target()).map_err(|error| error.to_string())?;
         let naming = |reason| format!("volume {}: {reason}", volume.name);
         let names = BTreeSet::from_iter(snapshots.keys().cloned());
         let source = backups::restore_source(tx, names.iter()).map_err(naming)?;

@@ -1,7 +1,8 @@
 //! Lets a project start beside a job that has failed in a newer deployment, such as a migration.
 //!
 //! The services that wait for the job have kept their earlier version, which needs no new run. An
-//! older version of the job must not run either, because the data may be partly migrated.
+//! older version of the job must not run either, because the data may be partly migrated. The same
+//! holds for all jobs after a restore of the project's data.
 
 use orch_stack::plan::{Action, Effect, Plan};
 use orch_stack::readiness::Goal;
@@ -28,7 +29,13 @@ pub(super) fn skip(state: &State, stored: &StackPlan, index: usize) -> Option<Ef
         return matches!(start.effect, Some(Effect::Kept(_))).then_some(Effect::Unchanged);
     }
     let service = |name: &str| state.stack_service(&stored.stack, name);
-    if !has_failed(state, service(&step.name)?) {
+    let job = service(&step.name)?;
+    if state.member(job).is_some_and(|member| member.is_suspended) {
+        let reason = "the project's data has been restored since it ran; \
+                      \"orchctl compose up\" runs it again";
+        return Some(Effect::Kept(reason.to_owned()));
+    }
+    if !has_failed(state, job) {
         return None;
     }
     let dependents = waiting_for_end(plan, index);

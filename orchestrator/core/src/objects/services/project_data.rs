@@ -28,6 +28,8 @@ pub struct RestoreInput {
     pub is_undo: bool,
     /// The services that were running when it was accepted.
     pub running: Names,
+    /// The jobs and one-shots, which only the next `up` may run.
+    pub suspended: Names,
     /// Set if the services return to the specs in the plan's input.
     pub rollback: Option<Origin>,
 }

@@ -118,6 +118,13 @@ pub struct RestoreRequest {
     pub companions: BTreeMap<String, String>,
 }
 
+impl RestoreRequest {
+    /// The volume that gets the data.
+    pub fn target(&self) -> &String {
+        self.new_name.as_ref().unwrap_or(&self.name)
+    }
+}
+
 /// A request that waits for another operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuedRequest {
@@ -132,7 +139,7 @@ impl Request {
     pub fn volume(&self) -> &String {
         match self {
             Self::Move { name, .. } | Self::Backup { name, .. } => name,
-            Self::Restore(request) => request.new_name.as_ref().unwrap_or(&request.name),
+            Self::Restore(request) => request.target(),
         }
     }
 

@@ -191,6 +191,24 @@ fn time_takes_each_last_backup_and_names_a_newer_volume_and_deployment() {
 }
 
 #[test]
+fn time_takes_all_of_a_slow_backup_or_nothing_of_it() {
+    let mut shop = Shop::new();
+    shop.back_up("");
+    let first = shop.world.bench.now;
+    shop.world.wait(60);
+    let id = shop.begin_backup("slow").unwrap();
+    shop.work(&[0]);
+    let during = shop.world.bench.now;
+    shop.world.wait(5);
+    shop.finish(&id);
+    let (times, _) = chosen(&shop, &Moment::At(during)).unwrap();
+    assert_eq!(times, [first.as_nanos(); 4]);
+    let listed = sets(&shop.world.bench.state, SHOP, &shop.contents())[1].time;
+    let (times, _) = chosen(&shop, &Moment::At(listed)).unwrap();
+    assert!(times.iter().all(|time| *time > first.as_nanos()));
+}
+
+#[test]
 fn deployer_backs_up_with_the_grant_but_neither_restores_nor_cancels_a_restore() {
     let mut shop = Shop::new();
     let mut specs = shop.version("v1");

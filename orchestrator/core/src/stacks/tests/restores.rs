@@ -278,6 +278,29 @@ fn stopped_newer_and_finished_services_do_not_start() {
 }
 
 #[test]
+fn undone_migration_runs_again_with_up_but_not_with_restart() {
+    let mut shop = after_bad_deployment();
+    let id = shop.begin_restore("safe", true).unwrap();
+    shop.finish(&id);
+    let runs_migration = |shop: &mut Shop, verb| {
+        let job = shop.world.service("migrate").unwrap().clone();
+        let deployment = Deployment {
+            verb,
+            forced: names(&["migrate"]),
+            ..Deployment::default()
+        };
+        let specs = vec![job.spec.clone()];
+        let submission = shop.world.deployment(deployment, specs, Graph::default());
+        let id = shop.world.submit(submission).unwrap();
+        shop.finish(&id);
+        shop.world.service("migrate").unwrap().spec != job.spec
+    };
+    assert!(!runs_migration(&mut shop, Verb::Restart));
+    assert!(runs_migration(&mut shop, Verb::Up));
+    assert!(runs_migration(&mut shop, Verb::Restart));
+}
+
+#[test]
 fn pruned_deployment_is_refused_before_anything_begins() {
     let mut shop = after_bad_deployment();
     for tag in ["v3", "v4"] {

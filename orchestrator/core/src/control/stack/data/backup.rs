@@ -37,7 +37,7 @@ impl ProjectBackup {
         let notices = found.filter_map(|(name, coverage)| match coverage {
             Coverage::Unused => Some(format!("Leaving out {name}: no task has used it yet")),
             Coverage::LeftOut(reason) => Some(format!("Leaving out {name}: {reason}")),
-            Coverage::Saved(_) | Coverage::Unprotected => None,
+            Coverage::Saved(_) | Coverage::Unwritten | Coverage::Unprotected => None,
         });
         notices.collect()
     }
@@ -104,7 +104,7 @@ impl ProjectBackup {
                     volumes.insert(name);
                 }
                 Coverage::Unprotected => unprotected.push(name),
-                Coverage::Unused | Coverage::LeftOut(_) => {}
+                Coverage::Unused | Coverage::Unwritten | Coverage::LeftOut(_) => {}
             }
         }
         if !unprotected.is_empty() {

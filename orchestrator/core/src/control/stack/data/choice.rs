@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_stack::data::{RestoreSource, SnapshotAddress};
+use orch_stack::labels::is_same_anonymous;
 use orch_stack::record::OwnedVolume;
 
-use super::sets::{find_set, is_of_cluster, sets};
+use super::sets::{FoundSet, find_set, is_of_cluster, sets};
 use super::survey::{Coverage, survey};
 use crate::control::stack::current_stack;
 use crate::control::stack::history::restores_alike;
@@ -52,17 +53,19 @@ pub fn choose<'a>(
     }
     let mut choice = Choice::default();
     if let Moment::Named(name) = moment {
-        choice.take_set(state, &stack, repositories, name)?;
+        choice.take_set(&stack, &sets(state, &stack.name, repositories), name)?;
     }
     for (name, coverage) in survey(state, &stack) {
         match (&coverage, moment) {
             (Coverage::LeftOut(_), _) | (_, Moment::Named(_)) => {}
             (_, Moment::Last) => choice.take_last(state, repositories, &name)?,
-            (_, Moment::At(time)) => choice.take_at(state, repositories, &name, *time)?,
+            (_, Moment::At(time)) => {
+                choice.take_at(state, repositories, &stack.name, &name, *time)?
+            }
         }
         let reason = match coverage {
             _ if choice.snapshots.contains_key(&name) => continue,
-            Coverage::Unused => continue,
+            Coverage::Unused | Coverage::Unwritten => continue,
             Coverage::LeftOut(reason) => reason,
             Coverage::Unprotected => "it has no repository".to_owned(),
             Coverage::Saved(_) => "the backup does not have it".to_owned(),
@@ -91,6 +94,7 @@ impl<'a> Choice<'a> {
         let snapshots = self.snapshots.iter().map(|(name, (contents, snapshot))| {
             let address = SnapshotAddress {
                 repository: contents.secret.clone(),
+                volume: snapshot.volume.clone(),
                 id: snapshot.id.clone(),
             };
             (name.clone(), address)
@@ -101,21 +105,18 @@ impl<'a> Choice<'a> {
         }
     }
 
-    fn take_set(
-        &mut self,
-        state: &State,
-        stack: &Stack,
-        repositories: &'a [Contents],
-        name: &str,
-    ) -> Result<(), String> {
-        let all = sets(state, &stack.name, repositories);
-        let found = find_set(&all, name)?;
+    fn take_set(&mut self, stack: &Stack, all: &[FoundSet<'a>], name: &str) -> Result<(), String> {
+        let found = find_set(all, name)?;
         if !found.is_complete() {
             return Err(format!(
                 "backup {name} is incomplete: \"orchctl volume restore\" restores single volumes"
             ));
         }
-        for (volume, snapshot) in found.volumes() {
+        for (saved, snapshot) in found.volumes() {
+            let members = stack.record.services.values();
+            let mut mounted = members.flat_map(|member| &member.volumes);
+            let successor = mounted.find(|name| is_same_anonymous(name, saved, &stack.name));
+            let volume = successor.unwrap_or(saved);
             if matches!(
                 stack.record.volumes.get(volume),
                 None | Some(OwnedVolume::External)
@@ -167,17 +168,18 @@ impl<'a> Choice<'a> {
         &mut self,
         state: &State,
         repositories: &'a [Contents],
+        stack: &str,
         name: &str,
         time: Timestamp,
     ) -> Result<(), String> {
         let viewpoint = defaults::viewpoint(state, name);
         let mut all = Vec::new();
         for contents in defaults::distinct(state, repositories, name) {
-            let complete = contents
-                .catalog
-                .of(name)
-                .iter()
-                .filter(|own| own.is_complete);
+            let volumes = contents.catalog.volumes();
+            let generations =
+                volumes.filter(|of| *of == name || is_same_anonymous(of, name, stack));
+            let snapshots = generations.flat_map(|volume| contents.catalog.of(volume));
+            let complete = snapshots.filter(|own| own.is_complete);
             all.extend(complete.map(|snapshot| (contents, snapshot)));
         }
         let has_own = all
@@ -188,7 +190,14 @@ impl<'a> Choice<'a> {
             Relation::Foreign => !has_own,
             Relation::Descendant | Relation::Sibling => false,
         });
-        let earlier = all.iter().filter(|(_, snapshot)| snapshot.time <= time);
+        // A project's backup counts from its end, so that no time takes only a part of it.
+        let all_sets = sets(state, stack, repositories);
+        let later_sets = all_sets.iter().filter(|found| found.time > time);
+        let too_late = later_sets.flat_map(|found| &found.snapshots);
+        let too_late = BTreeSet::from_iter(too_late.map(|(_, snapshot)| &snapshot.id));
+        let earlier = all
+            .iter()
+            .filter(|(_, snapshot)| snapshot.time <= time && !too_late.contains(&snapshot.id));
         if let Some(last) = earlier.max_by_key(|(_, snapshot)| snapshot.time) {
             self.snapshots.insert(name.to_owned(), *last);
             if !has_own {

@@ -55,6 +55,8 @@ struct Target {
 struct Services {
     running: Names,
     started: Names,
+    /// The jobs and one-shots.
+    suspended: Names,
     /// The earlier specs of those that are rolled back.
     specs: BTreeMap<String, PlannedService>,
     notices: Vec<String>,
@@ -125,6 +127,7 @@ impl ProjectRestore {
                 volumes,
                 is_undo: self.order.source == RestoreSource::Undo,
                 running: services.running,
+                suspended: services.suspended,
                 rollback: target.map(|target| target.origin),
             }))),
         });
@@ -175,7 +178,10 @@ impl ProjectRestore {
         let mut found = Services::default();
         for service in state.stack_services(&self.stack) {
             let (name, is_scheduled) = (&service.spec.name, service.runs.is_some());
-            if service.spec.labels.contains_key(ONE_OFF) || (service.runs_once() && !is_scheduled) {
+            if service.spec.labels.contains_key(ONE_OFF) {
+                continue;
+            } else if service.runs_once() && !is_scheduled {
+                found.suspended.insert(name.clone());
                 continue;
             }
             let old = target.and_then(|target| target.specs.get(name));
@@ -189,6 +195,7 @@ impl ProjectRestore {
                 found
                     .notices
                     .push(format!("{name} runs only once, so it stays stopped"));
+                found.suspended.insert(name.clone());
                 continue;
             }
             let is_running = !is_scheduled && (!is_stopped || was_running);
@@ -242,7 +249,8 @@ fn requests(
             return Err(format!("{name} is not one of its volumes"));
         }
         let request = RestoreRequest {
-            name: name.clone(),
+            name: snapshot.volume.clone(),
+            new_name: (*name != snapshot.volume).then(|| name.clone()),
             repository: Some(snapshot.repository.clone()),
             snapshot: Some(snapshot.id.clone()),
             ..RestoreRequest::default()

@@ -21,7 +21,7 @@ pub struct FoundSet<'a> {
     pub set: &'a BackupSet,
     /// The deployment that ran then.
     pub deployment: Option<&'a DeploymentStamp>,
-    /// The time of the first one.
+    /// The time of the last one.
     pub time: Timestamp,
     /// Who has made them.
     pub relation: Relation,
@@ -124,7 +124,7 @@ pub fn sets<'a>(state: &State, stack: &str, repositories: &'a [Contents]) -> Vec
                     relation: viewpoint(state, &snapshot.volume).relation(snapshot),
                     snapshots: Vec::new(),
                 });
-                entry.time = entry.time.min(snapshot.time);
+                entry.time = entry.time.max(snapshot.time);
                 entry.snapshots.push((contents, snapshot));
             }
         }

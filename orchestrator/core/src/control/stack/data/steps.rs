@@ -155,6 +155,9 @@ fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progres
         last.copies.entry(name.clone()).or_insert(copy);
     }
     stack.last_restore = Some(last);
+    for (name, member) in &mut stack.record.services {
+        member.is_suspended |= restore.suspended.contains(name);
+    }
     tx.put(stack);
     Ok(true)
 }

@@ -23,14 +23,17 @@ pub(super) enum Coverage {
     Saved(String),
     /// It has no data yet.
     Unused,
+    /// It is a directory that becomes data with its first write. In a new deployment, a backup may
+    /// have that data already.
+    Unwritten,
     /// It should be saved, but has no repository.
     Unprotected,
     /// It cannot or must not be saved, for this reason.
     LeftOut(String),
 }
 
-/// By the name of each volume or the path on its host. Directories with only the project's files
-/// are not data.
+/// By the name of each volume or the path on its host. Directories that always have the project's
+/// files are not data.
 pub(super) fn survey(state: &State, stack: &Stack) -> BTreeMap<String, Coverage> {
     let services = state.stack_services(&stack.name).map(AsRef::as_ref);
     let services = Vec::from_iter(services.filter(|of| !of.spec.labels.contains_key(ONE_OFF)));
@@ -56,7 +59,11 @@ pub(super) fn survey(state: &State, stack: &Stack) -> BTreeMap<String, Coverage>
         let coverage = if *kind == OwnedVolume::External {
             Coverage::LeftOut(EXTERNAL.to_owned())
         } else if matches!(kind, OwnedVolume::Directory(_)) && !uses.is_data(state, name) {
-            continue;
+            let mut modes = uses.mounts.iter().filter_map(|mount| mount.files());
+            if !modes.any(|files| files.mode == FilesMode::Auto) {
+                continue;
+            }
+            Coverage::Unwritten
         } else if uses.services.is_empty() && !services.is_empty() {
             Coverage::LeftOut("no service of the project mounts it".to_owned())
         } else {
