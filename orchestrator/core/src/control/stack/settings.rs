@@ -1,4 +1,5 @@
-//! Stores the flags of `up` in the project's record, so that they outlive a failed deployment.
+//! Stores the flags and service names of `up` in the project's record, so that they outlive a
+//! failed deployment.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,14 @@ pub(super) fn accept(
     request: &Request,
     services: &BTreeMap<String, PlannedService>,
 ) {
+    if let Operation::Deploy(deployment) = &request.operation {
+        let declared = request.dependencies.0.keys().cloned();
+        if matches!(deployment.verb, Verb::Up | Verb::Create) {
+            record.declared = declared.collect();
+        } else if deployment.verb == Verb::Run {
+            record.declared.extend(declared);
+        }
+    }
     match &request.operation {
         Operation::Deploy(deployment) if matches!(deployment.verb, Verb::Up | Verb::Create) => {
             // A service may have been renamed before it was ever created.
@@ -30,7 +39,10 @@ pub(super) fn accept(
                 }
             }
         }
-        Operation::Remove(_) if record.services.is_empty() => record.settings.clear(),
+        Operation::Remove(_) if record.services.is_empty() => {
+            record.settings.clear();
+            record.declared.clear();
+        }
         Operation::Deploy(_)
         | Operation::Remove(_)
         | Operation::Start(_)

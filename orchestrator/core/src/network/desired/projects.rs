@@ -87,7 +87,29 @@ fn names(state: &State, project: &str) -> Names {
             add_short_name(&mut view, spec);
         }
     }
+    reserve_missing_services(&mut view, project);
     view.out.names
+}
+
+/// A failed `up`, or a `run`, leaves services of the files uncreated. Their networks are unknown, so
+/// their names lead nowhere on all those of the project.
+fn reserve_missing_services(view: &mut View<'_>, project: &str) {
+    let Some(stack) = view.state.stack_by_name(project) else {
+        return;
+    };
+    let networks = BTreeSet::from_iter(view.out.names.keys().map(|(vni, _)| *vni));
+    for name in &stack.record.declared {
+        if view.state.stack_service(project, name).is_none()
+            && let Some(short) = name.strip_prefix(&format!("{project}_"))
+        {
+            for vni in &networks {
+                for prefix in ["", "tasks."] {
+                    let key = (*vni, format!("{prefix}{short}").to_lowercase());
+                    view.out.names.entry(key).or_default();
+                }
+            }
+        }
+    }
 }
 
 /// On a shared network, a deployer's `shop_db` does not have the alias `db` for other stacks.
@@ -132,5 +154,10 @@ pub(super) fn changed<'a>(
     }
     let planned = inputs.into_iter().flat_map(|input| specs(input));
     projects.extend(planned.filter_map(project_of));
+    for change in state.changed_stacks(before) {
+        if !change.is_alike(|old, new| old.record.declared == new.record.declared) {
+            projects.extend(change.new.or(change.old).map(|stack| stack.name.as_str()));
+        }
+    }
     projects
 }

@@ -5,7 +5,7 @@ use crate::network::{CommonNetwork, common};
 use crate::store::State;
 
 #[test]
-fn service_that_waits_for_its_dependencies_already_has_its_name_in_the_project() {
+fn service_has_its_name_in_the_project_even_if_up_never_creates_it() {
     let mut world = World::new();
     let (mut before, mut followed) = (State::default(), CommonNetwork::default());
     let mut addresses_of_web = |world: &World| {
@@ -20,5 +20,9 @@ fn service_that_waits_for_its_dependencies_already_has_its_name_in_the_project()
     assert_eq!(addresses_of_web(&world), Some(0));
     world.cancel(&plan);
     world.lead();
+    assert_eq!(addresses_of_web(&world), Some(0));
+    let without_web = vec![world.spec("db", 1)];
+    let submission = world.deployment(Deployment::default(), without_web, Graph::default());
+    world.submit(submission).unwrap();
     assert_eq!(addresses_of_web(&world), None);
 }
