@@ -38,6 +38,7 @@ pub mod netplane;
 pub mod options;
 pub mod plugin;
 mod priority;
+mod probation;
 pub mod sockets;
 pub mod tables;
 mod task_socket;

@@ -5,7 +5,7 @@ use orch_lab::lab::Options;
 use orch_lab::lab::projects::Project;
 use orch_lab::sleep::{connect, get};
 use orch_lab::story::stage::{SOON, Stage};
-use xtask_base::wait;
+use xtask_base::wait::{self, secs};
 
 use crate::faults::Fault;
 use crate::harness::in_lab_with;
@@ -74,5 +74,33 @@ fn new_branch_waits_until_an_idle_one_has_made_room() -> Result<()> {
             "/hostname",
         );
         stage.holds("the evicted branch wakes", visit.map(drop))
+    })
+}
+
+#[test]
+fn new_branch_that_outgrows_its_estimate_is_killed_instead_of_a_larger_process() -> Result<()> {
+    let options = Options {
+        memory: Some(NODE),
+        ..Options::swarm(1)
+    };
+    in_lab_with(options, &[], |stage| {
+        let project = Project::copy(stage.host(1)?, "tests/e2e/waking/hungry")?;
+        let run = |script: &str| project.shell(script)?.ok();
+        let flags = "--wait --sleep-after 1h --ports none";
+        run(&format!("orchctl compose -p a up {flags}"))?;
+        let score = "orchctl compose -p a exec -T web sh -c 'cat /proc/$(pidof dd)/oom_score_adj'";
+        wait::until("the end of its probation", secs(120), || {
+            ensure!(run(score)?.trim() == "0", "it is on probation");
+            Ok(())
+        })?;
+        run(&format!(
+            "SIZES='250 250 250 250' orchctl compose -p b up {flags}"
+        ))?;
+        wait::until("the kernel to kill a part of b", SOON, || {
+            let left = run("orchctl compose -p b exec -T web pidof dd || true")?;
+            ensure!(left.split_whitespace().count() < 4, "it has {left}");
+            Ok(())
+        })?;
+        stage.holds("a keeps its process", run(score).map(drop))
     })
 }

@@ -13,7 +13,12 @@ pub(super) fn memory(state: &State, spec: &ServiceSpec) -> Option<u64> {
     let counterpart = |stack: &str| {
         let service = state.stack_service(stack, &format!("{stack}{suffix}"))?;
         let stats = state.stats_of(&service.id)?;
-        let bytes = stats.peak_memory.and(stats.expected_memory())?;
+        let mut bytes = stats.peak_memory.and(stats.expected_memory())?;
+        // Its peak may be from a version before the limit.
+        let limit = service.spec.task.resources.limits.memory_bytes;
+        if limit > 0 {
+            bytes = bytes.min(limit);
+        }
         Some((service.spec.task.container.image_ref().repository, bytes))
     };
     let (source, image) = (data_source(state, own), spec.task.container.image_ref());
@@ -44,5 +49,5 @@ fn data_source<'a>(state: &'a State, stack: &str) -> Option<&'a str> {
 /// One branch with a leak must not keep all new ones from starting.
 fn median(mut sizes: Vec<u64>) -> Option<u64> {
     sizes.sort_unstable();
-    sizes.get(sizes.len() / 2).copied()
+    sizes.get(sizes.len().checked_sub(1)? / 2).copied()
 }

@@ -12,6 +12,8 @@ use crate::time::Timestamp;
 const WINDOW: Duration = Duration::from_secs(12 * 3600);
 /// The first window after an update, which may have fixed a leak.
 const AFTER_UPDATE: Duration = Duration::from_secs(1800);
+/// The same for a service that can sleep. With too high a peak it may never wake to disprove that.
+const AFTER_UPDATE_OF_SLEEPER: Duration = Duration::from_secs(60);
 /// The lowest peak that is stored, in bytes.
 const LOWEST: u64 = 8 << 20;
 /// Limits the size of a log entry. The next review continues.
@@ -56,7 +58,9 @@ impl Peaks {
                 until: now + length,
             };
             let window = self.0.entry(service.clone()).or_insert(begin(WINDOW));
-            if version > window.version {
+            if version > window.version && sleeps {
+                *window = begin(AFTER_UPDATE_OF_SLEEPER);
+            } else if version > window.version {
                 *window = begin(AFTER_UPDATE);
             } else if version == window.version {
                 window.bytes = window.bytes.max(bytes);
@@ -72,7 +76,7 @@ impl Peaks {
         for (id, window) in self.0.iter_mut().filter(|(_, window)| window.bytes > 0) {
             let peak = round_up(window.bytes);
             let stored = tx.stats_of(id).and_then(|stats| stats.peak_memory);
-            let is_over = now >= window.until;
+            let is_over = now >= window.until && window.is_proven;
             if stored.is_none_or(|stored| peak > stored || (is_over && peak < stored / 4 * 3)) {
                 tx.update_stats(id, |stats| stats.peak_memory = Some(peak));
                 writes += 1;

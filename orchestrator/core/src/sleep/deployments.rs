@@ -52,6 +52,20 @@ pub(super) fn release(tx: &mut Tx<'_>, group: &str) -> bool {
     !held.is_empty()
 }
 
+/// Forgets how much memory the services of the held tasks have used. Returns whether any had a peak.
+pub(super) fn forget_peaks(tx: &mut Tx<'_>, group: &str) -> bool {
+    let mut had_peak = false;
+    for task in held_tasks(tx, group) {
+        if let Some(id) = task.service()
+            && tx.stats_of(id).is_some_and(|of| of.peak_memory.is_some())
+        {
+            tx.update_stats(id, |stats| stats.peak_memory = None);
+            had_peak = true;
+        }
+    }
+    had_peak
+}
+
 /// Stores why the held tasks wait. If they are `refused`, that is an error, which fails `up`.
 /// Returns whether the refusal is new.
 pub(super) fn explain(tx: &mut Tx<'_>, group: &str, reason: &str, is_refused: bool) -> bool {
@@ -61,9 +75,11 @@ pub(super) fn explain(tx: &mut Tx<'_>, group: &str, reason: &str, is_refused: bo
         let mut status = TaskStatus::new(TaskState::Pending, task.status.since, &message);
         if is_refused {
             let stats = task.service().and_then(|id| tx.stats_of(id));
-            let advice = match stats.and_then(|stats| stats.estimated_memory) {
-                Some(_) => ". That size is from other stacks: set a memory limit if it needs less",
-                None => "",
+            let estimate = stats.and_then(|stats| stats.estimated_memory);
+            let advice = if estimate > Some(task.spec.resources.reservations.memory_bytes) {
+                ". That size is from other stacks: set a memory limit if it needs less"
+            } else {
+                ""
             };
             status = status.because(Cause::Unschedulable.with(&format!("{reason}{advice}")));
         }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::deployments;
 use crate::control::begin_phase;
 use crate::ids::NodeId;
-use crate::objects::{SleepGroup, SleepPhase};
+use crate::objects::{Node, SleepGroup, SleepPhase};
 use crate::reconcile;
 use crate::scope::{Scope, Unit};
-use crate::store::usage::{Demand, Fit};
+use crate::store::usage::{Demand, Fit, NodeMemory, Usage};
 use crate::store::{Entropy, State, Tx};
 
 /// The bytes that a group's tasks are expected to use, by their stored peaks and reservations.
@@ -29,6 +29,8 @@ pub(super) struct Footprint {
     pub nodes: BTreeSet<NodeId>,
     /// The nodes on which free memory would help it. Empty if it fits.
     pub full: BTreeSet<NodeId>,
+    /// Those of them that would have enough memory if all other groups slept.
+    pub helpful: BTreeSet<NodeId>,
 }
 
 /// The real scheduler places the group in a dry run, so that volumes and constraints count.
@@ -66,7 +68,31 @@ pub(super) fn footprint(tx: &Tx<'_>, group: &SleepGroup) -> Footprint {
                 None => node.is_open() && reserved > (memory.total - memory.demand.reserved).max(0),
             }
         });
-        footprint.full.extend(full.map(|node| node.id.clone()));
+        for node in full {
+            footprint.full.insert(node.id.clone());
+            let needed = match task.service() {
+                Some(service) if task.node.as_ref() != Some(&node.id) => {
+                    Demand::of_new(&after, service, &task.spec)
+                }
+                Some(_) | None => Demand::default(),
+            };
+            if without_other_groups(&usage, node, group).fit(needed) == Fit::Good {
+                footprint.helpful.insert(node.id.clone());
+            }
+        }
     }
     footprint
+}
+
+/// The memory of a node if no group but this one were awake.
+fn without_other_groups(usage: &Usage, node: &Node, group: &str) -> NodeMemory {
+    let (state, mut memory) = (usage.state(), usage.memory(node));
+    for task in state.tasks_on(&node.id) {
+        let service = task.service().and_then(|id| state.service(id));
+        let own = service.and_then(|service| service.spec.sleep_group());
+        if own.is_some_and(|own| own != group) {
+            memory = memory.without(usage.demand(task));
+        }
+    }
+    memory
 }

@@ -52,14 +52,22 @@ pub(super) fn advance(tx: &mut Tx<'_>, records: &mut Records, now: Timestamp) {
     for Waiter { group, age, .. } in waiters {
         let (name, is_late) = (&group.name, age >= WAKE_TIMEOUT);
         let lacks_turn = is_crowded && group.phase == SleepPhase::Queued;
-        let Footprint { nodes, full } = if lacks_turn {
+        let Footprint {
+            nodes,
+            full,
+            helpful,
+        } = if lacks_turn {
             Footprint::default()
         } else {
             footprint(tx, &group)
         };
+        let is_too_large = !full.is_empty() && helpful.is_empty();
+        if is_too_large && start_for_a_fix(tx, &group) {
+            return;
+        }
         // A deployment that has been refused must not go on evicting others.
-        let is_stuck =
-            !full.is_empty() && (is_late || !eviction::make_room(tx, records, name, &full, now));
+        let is_stuck = !full.is_empty()
+            && (is_late || is_too_large || !eviction::make_room(tx, records, name, &helpful, now));
         let record = records.entry(name.clone()).or_default();
         record.tried_at = Some(now);
         let is_refused = record.time_stuck(is_stuck, now) >= ROOM_TIMEOUT || is_late;
@@ -90,6 +98,21 @@ pub(super) fn advance(tx: &mut Tx<'_>, records: &mut Records, now: Timestamp) {
             eviction::note_shortage(tx, name, refusal);
         }
     }
+}
+
+/// Starts a group whose peaks can never fit, if it is being deployed. Otherwise nothing could fix the
+/// leak that has caused them. Its tasks are on probation, so the kernel spares the others.
+fn start_for_a_fix(tx: &mut Tx<'_>, group: &SleepGroup) -> bool {
+    let is_deployed = tx
+        .unfinished_plans()
+        .any(|stored| stored.stack == group.name && stored.plan.is_deployment());
+    if !is_deployed {
+        return false;
+    } else if group.phase == SleepPhase::Queued {
+        wake(tx, &group.name);
+        return true;
+    }
+    deployments::forget_peaks(tx, &group.name) && deployments::release(tx, &group.name)
 }
 
 /// The oldest come first.

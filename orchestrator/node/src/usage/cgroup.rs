@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -182,6 +182,23 @@ impl Cgroup {
             &self.pids.clone().or_else(|| self.unified.clone()),
             "pids.current",
         )?)
+    }
+
+    /// The IDs of its processes, and of those in the cgroups below.
+    pub(super) fn processes(&self) -> Vec<u64> {
+        let mut directories = Vec::from_iter(self.memory.clone().or_else(|| self.unified.clone()));
+        let mut pids = Vec::new();
+        while let Some(directory) = directories.pop() {
+            let listed = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+            pids.extend(listed.lines().filter_map(number));
+            let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+            directories.extend(
+                entries
+                    .map(|entry| entry.path())
+                    .filter(|path| path.is_dir()),
+            );
+        }
+        pids
     }
 
     /// The pressure on `cpu`, `memory` or `io`. Only version 2 has it.

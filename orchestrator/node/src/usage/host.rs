@@ -36,6 +36,11 @@ impl Host {
         }
     }
 
+    /// Where its proc file system is.
+    pub(super) fn proc(&self) -> &Path {
+        &self.proc
+    }
+
     fn read(&self, file: &str) -> Option<String> {
         fs::read_to_string(self.proc.join(file)).ok()
     }

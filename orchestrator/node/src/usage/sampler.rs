@@ -12,6 +12,7 @@ use orchd_trust::disk;
 
 use super::cgroup::Cgroup;
 use super::host::Host;
+use crate::probation;
 
 /// Turns readings of CPU time into a rate.
 #[derive(Debug, Default)]
@@ -33,6 +34,7 @@ struct Running {
     pid: i64,
     cgroup: Option<Cgroup>,
     first_seen: Instant,
+    is_on_probation: bool,
     cpu: CpuRate,
     sample: TaskSample,
 }
@@ -125,11 +127,18 @@ impl Sampler {
                 pid,
                 cgroup: self.host.find_container(container, pid),
                 first_seen: now,
+                is_on_probation: task.starts_on_probation(),
                 cpu: CpuRate::default(),
                 sample: TaskSample::default(),
             });
             if is_complete || running.is_young(now) {
                 running.read(now);
+            }
+            if running.is_on_probation
+                && now - running.first_seen >= probation::PERIOD
+                && let Some(cgroup) = &running.cgroup
+            {
+                running.is_on_probation = !probation::end(self.host.proc(), &cgroup.processes());
             }
             self.running.insert(task.id.clone(), running);
         }

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_core::objects::task::ContainerStatus;
+use orch_core::objects::task::{ContainerStatus, TaskOwner};
 use orch_core::objects::{Cause, Task};
 use orch_core::task_state::TaskState;
 use orch_core::usage::{Fill, NodeSample, TaskSample, Transferred};
@@ -204,5 +204,31 @@ fn cache_of_zfs_above_its_minimum_is_available_memory() {
         );
         let (node, _) = machine.sample(&[("spl/kstat/zfs/arcstats", &statistics)]);
         assert_eq!(node.memory, fill(used, 8 << 30), "{size}");
+    }
+}
+
+#[test]
+fn probation_ends_after_its_period_for_the_processes_that_have_chosen_no_score() {
+    let machine = Machine::new(&[("cgroup2", "v2", "")], "0::/\n", "0::/c0ffee\n");
+    machine.write(&[
+        ("v2/c0ffee/cgroup.procs", "7\n8\n"),
+        ("v2/c0ffee/child/cgroup.procs", "9\n"),
+        ("7/oom_score_adj", "999\n"),
+        ("8/oom_score_adj", "1000\n"),
+        ("9/oom_score_adj", "999\n"),
+    ]);
+    let mut task = Task::clone(&task());
+    if let TaskOwner::Service { labels, .. } = &mut task.owner {
+        labels.insert("orch.sleep.after".to_owned(), "1h".to_owned());
+    }
+    let (tasks, start) = ([Arc::new(task)], Instant::now());
+    let mut sampler = Sampler::new(machine.0.path());
+    for (seconds, wanted) in [(0, "999 1000 999"), (59, "999 1000 999"), (60, "0 1000 0")] {
+        sampler.sample(&tasks, None, start + Duration::from_secs(seconds));
+        let scores = [7, 8, 9].map(|pid| {
+            let file = machine.0.path().join(format!("{pid}/oom_score_adj"));
+            fs::read_to_string(file).unwrap().trim().to_owned()
+        });
+        assert_eq!(scores.join(" "), wanted, "after {seconds} s");
     }
 }

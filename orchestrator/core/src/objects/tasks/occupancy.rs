@@ -3,6 +3,7 @@
 use orch_common::Cause;
 
 use crate::objects::Task;
+use crate::objects::task::TaskOwner;
 use crate::task_state::{DesiredState, TaskState};
 
 impl Task {
@@ -51,6 +52,15 @@ impl Task {
         self.awaits_memory_on.is_some()
             && self.is_wanted()
             && self.status.state == TaskState::Pending
+    }
+
+    /// Whether the kernel should kill it first if memory runs out soon after its start. Its room was
+    /// made for an estimate, and others must not pay if that is too low.
+    pub fn starts_on_probation(&self) -> bool {
+        let TaskOwner::Service { labels, .. } = &self.owner else {
+            return false;
+        };
+        labels.options().sleep.is_some() && self.spec.container.oom_score_adj == 0
     }
 
     /// Whether it has failed or was rejected.

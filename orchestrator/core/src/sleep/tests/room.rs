@@ -2,9 +2,13 @@
 
 use orch_stack::branch::{Branch, DataSource, Egress};
 use orch_stack::readiness::{Baseline, Goal, Readiness, Wait, WaitKind, judge};
+use orch_stack::request::{Deployment, Operation, Request};
 
 use super::*;
+use crate::control::stack::{StackCommand, Submission, current_stack};
 use crate::monitor::Monitor;
+use crate::objects::stack::PlannedService;
+use crate::objects::token::Role;
 use crate::orchestrate::service_view;
 use crate::store::usage::{Fill, NodeSample, TaskSample};
 
@@ -157,7 +161,7 @@ fn estimate_is_from_branches_of_the_same_data_or_else_from_their_source() {
     scene.set_peak(&source, 5);
     scene.deploy_sized(&[("empty_web", 1)]);
     let branch = |scene: &mut Scene, name: &str| {
-        let mut stack = control::stack::current_stack(&scene.bench.state, name);
+        let mut stack = current_stack(&scene.bench.state, name);
         stack.record.branch = Some(Branch {
             source: DataSource {
                 stack: "prod".to_owned(),
@@ -246,4 +250,59 @@ fn frequent_evictions_are_a_problem_although_no_client_is_refused() {
     assert_eq!(scene.capacity_problems(), [Kind::MemoryShortage]);
     scene.bench.advance(Duration::from_mins(30));
     assert_eq!(scene.capacity_problems(), []);
+}
+
+#[test]
+fn branch_that_can_never_fit_evicts_nobody_and_takes_the_fix_for_its_leak() {
+    let mut scene = Scene::full();
+    let id = scene.id("b_web");
+    let mut monitor = Monitor::default();
+    let mut measure = |scene: &mut Scene, percent| {
+        scene.sample(percent);
+        let (node, now) = (scene.bench.node(0), scene.bench.now);
+        monitor.observe(&scene.bench.usage(), &node, now);
+        scene.bench.change(|tx| monitor.review(tx, now));
+    };
+    scene.wait(35);
+    measure(&mut scene, 20);
+    scene.command(Command::ForceSleep("b".to_owned()));
+    scene.wait(2);
+    scene.set_peak(&id, 11);
+    scene.command(Command::Wake("b".to_owned()));
+    scene.wait(17);
+    assert_eq!(scene.asleep(), ["b"]);
+    assert_eq!(scene.capacity_problems(), [Kind::MemoryShortage]);
+
+    let mut spec = scene.bench.service(&id).spec.clone();
+    spec.task.container.image = "fixed".to_owned();
+    let deployment = Deployment {
+        services: [spec.name.clone()].into(),
+        ..Deployment::default()
+    };
+    let planned = PlannedService {
+        spec,
+        credentials: None,
+    };
+    scene.wait(5);
+    scene.open = vec!["a", "b"];
+    scene.command(Command::Stack(StackCommand::Submit(Box::new(Submission {
+        version: current_stack(&scene.bench.state, "b").version,
+        stack: "b".to_owned(),
+        request: Request {
+            operation: Operation::Deploy(deployment),
+            dependencies: orch_stack::graph::Graph::default(),
+        },
+        services: [("b_web".to_owned(), planned)].into(),
+        actor: control::Actor::with_role(Role::Admin),
+        outages: BTreeMap::new(),
+        origin: orch_stack::history::Origin::default(),
+    }))));
+    scene.wait(5);
+    assert_eq!(scene.bench.serving(&id).spec.container.image, "fixed");
+    for _ in 0..2 {
+        measure(&mut scene, 20);
+        scene.wait(60);
+    }
+    let stats = scene.bench.state.stats_of(&id).unwrap();
+    assert!(stats.peak_memory < Some(1 << 30), "{stats:?}");
 }
