@@ -105,6 +105,7 @@ fn deployer_branches_with_data_and_its_own_code_and_cannot_call_out() -> Result<
             &format!("{branch} exec -T app sh -c 'echo changed >/named/row'; {up}"),
             &["pr-1_app is up to date"],
         )?;
+        scene.says(&format!("! {up} 2>&1 | grep loses"), &[])?;
         scene.says(
             &format!("{branch} up -d --egress open; {}", call(30080)),
             &["\nstaging"],
@@ -134,7 +135,7 @@ fn drill_passes_only_on_data_that_it_has_just_restored() -> Result<()> {
             "orchctl volume backup staging_named; orchctl compose exec -T app rm /named/row",
             &[],
         )?;
-        scene.says(drill, &["drill_named from snapshot"])?;
+        scene.says(drill, &["drill_named from snapshot", "are not restored"])?;
         scene.says(&format!("! {drill}"), &["would not be restored"])?;
         let damage = format!(
             "find {}/data -type f -exec truncate -s 0 {{}} +",

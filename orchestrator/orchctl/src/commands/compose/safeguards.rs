@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use orch_api_types::Mount;
 use orch_common::labels::address::{IPV4, IPV6};
+use orch_common::labels::policy;
 use orch_stack::Names;
 use orch_stack::protection::{self, routes};
 
@@ -85,6 +86,11 @@ fn lost_protections(prepared: &Prepared) -> Vec<String> {
         );
         if let Some(new) = planned.iter().find(|new| new.name == *name) {
             losses.extend(protection::lost_options(old, &new.spec.labels));
+        }
+        // The leader gives a branch this policy, and only `--egress open` takes it away.
+        if prepared.branch.is_some() {
+            let confinement = format!("stack:{}", prepared.project.name);
+            losses.retain(|loss| loss.label != policy::TO || loss.value != confinement);
         }
         warnings.extend(losses.iter().map(|loss| {
             format!(

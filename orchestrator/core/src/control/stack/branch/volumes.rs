@@ -87,6 +87,9 @@ pub(super) fn survey<'a>(
             source.stack
         )));
     }
+    if source.is_backup && request.is_drill {
+        survey.notices.extend(surveyor.untested(&survey));
+    }
     Ok(survey)
 }
 
@@ -193,6 +196,24 @@ impl Surveyor<'_> {
             labels: Some(first.labels.clone()),
         });
         Ok(())
+    }
+
+    /// The notice about the source's backups that a drill says nothing about.
+    fn untested(&self, survey: &Survey) -> Option<String> {
+        let members = self.record.services.values();
+        let mut names = Names::from_iter(members.flat_map(|member| member.volumes.clone()));
+        names.retain(|name| {
+            let record = self.state.volume_by_name(name);
+            record.is_some_and(|volume| volume.backups.last.is_some())
+                && survey.new.iter().all(|new| new.source != *name)
+        });
+        (!names.is_empty()).then(|| {
+            format!(
+                "the backups of {} are not restored: to test them too, mount them in a service \
+                 that this command starts",
+                Vec::from_iter(names).join(", ")
+            )
+        })
     }
 
     /// Why a source has nothing to give.
