@@ -9,7 +9,8 @@ use orch_lab::isolation::REPORT;
 use orch_lab::lab::Options;
 use orch_lab::lab::projects::Project;
 use orch_lab::sleep::{await_stopped, connect, get};
-use orch_lab::story::stage::Stage;
+use orch_lab::story::stage::{SOON, Stage};
+use xtask_base::wait;
 
 use super::memory::oom_kills;
 use crate::faults::Fault;
@@ -36,6 +37,8 @@ fn thirty_branches_take_turns_without_an_oom_kill_or_a_failed_request() -> Resul
     let before = oom_kills()?;
     in_lab_with(options, &[Fault::MissingTasks], |stage| {
         let project = shop(stage)?;
+        // Without a name in the cluster, each branch would export the image again.
+        project.shell("orchctl image push postgres")?.ok()?;
         let branches = Vec::from_iter(0..BRANCHES);
         in_parallel(&branches, 2, |branch| {
             deploy_asleep(stage, &project, branch)
@@ -92,6 +95,10 @@ impl Event {
             Self::Visit { branch, count } => return visit(stage, branch, count).map(Some),
             Self::Open(branch) => {
                 project.shell(&up(branch))?.ok()?;
+                // As under Compose, `--wait` cannot tell when a program without a check listens.
+                let port = web_port(stage, &format!("shop-{branch}"))?;
+                let address = stage.host(1)?.address();
+                wait::until("its port to open", SOON, || connect(&address, port))?;
                 visit(stage, branch, 1)?;
             }
             Self::Break(branch) => {

@@ -52,7 +52,13 @@ const LONG: &[&str] = &[
 ];
 
 /// Modules whose scenarios are not killed after a quarter of an hour.
-const UP_TO_AN_HOUR: &[&str] = &["heavy::many_nodes::", "heavy::soak::"];
+const UP_TO_AN_HOUR: &[&str] = &[
+    "heavy::branches::",
+    "heavy::clones::",
+    "heavy::many_nodes::",
+    "heavy::soak::",
+    "heavy::teardown::",
+];
 
 /// Scenarios that measure times or need the whole machine. They run one at a time, after all
 /// others. So do the heavy ones.

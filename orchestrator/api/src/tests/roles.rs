@@ -144,13 +144,15 @@ fn lowest_role(route: &Route) -> Role {
     } else if is(".* /orch/bans.*") {
         Role::Bouncer
     } else if is(r".* /(swarm|orch/(swarm|api|tokens|audit|receivers))(/.*)?")
-        || is("POST /orch/volume-snapshots/prune")
+        || is("POST /orch/volume-snapshots/prune|DELETE /orch/stacks/.*/backups/.*")
     {
         Role::Admin
+    } else if is("GET /orch/stacks/.*/backups|POST /orch/stacks/.*/restore.*") {
+        Role::Operator
     } else if is(concat!(
         r".* (/orch)?/(services|tasks|secrets|configs|exec|distribution)/.*|POST /networks/create|DELETE /networks/.*|.*/only",
         r"|.* /orch/(artifacts|images|ports/check|(blobs|files|stacks|containers)/.*)",
-        r"|GET /orch/volumes(/\{name\})?|POST /orch/volumes/.*/backup",
+        r"|GET /orch/volumes(/\{name\})?|POST /orch/volumes/.*/(backup|clone)",
         r"|.* /containers/\{id\}/(json|logs|top|stats|resize|wait|archive|exec|attach|attach/ws|kill)",
     )) {
         Role::Deployer

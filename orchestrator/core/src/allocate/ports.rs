@@ -113,7 +113,7 @@ pub(super) fn settle(tx: &mut Tx<'_>, service: &Service) -> Result<Vec<PortConfi
     }
     let Some(ingress) = tx.ingress().cloned() else {
         let offset = tx.random() as usize % AUTOMATIC.len();
-        return choose(tx, service, &mut AUTOMATIC.into_iter().nth(offset));
+        return choose(tx, service, &mut AUTOMATIC.clone().nth(offset));
     };
     let mut last_port = ingress.last_port;
     let ports = choose(tx, service, &mut last_port)?;

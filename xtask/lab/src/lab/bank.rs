@@ -34,7 +34,8 @@ impl Bank {
         [manager, worker]
             .into_iter()
             .try_for_each(|host| POSTGRES.import_into(host))?;
-        bank.run("orchctl compose up --wait")?;
+        // Without a name in the cluster, each new project would ask a registry, and export it.
+        bank.run("orchctl image push postgres; orchctl compose up --wait")?;
         bank.pgbench(&format!("-i -s {scale}"))?;
         Ok(bank)
     }

@@ -25,6 +25,11 @@ pub(super) async fn directories(
     mut params: Params,
 ) -> Result<Json<Vec<NodeVolume>>, ApiError> {
     let (manager, source) = (api.manager()?, params.text("source").to_owned());
+    if source.is_empty() {
+        return Err(ApiError::bad_request(
+            "name the stack to copy in the parameter \"source\"",
+        ));
+    }
     let state = manager.state();
     check_data_source(
         &state,
