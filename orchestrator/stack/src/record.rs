@@ -14,7 +14,8 @@ use crate::{Labels, Names};
 pub struct Record {
     /// The deployed services.
     pub services: BTreeMap<String, Member>,
-    /// The services in the active profiles of its last files, even if they were never created.
+    /// The services in the active profiles of its last files, even if they were never created, and
+    /// their aliases. All have the project's prefix.
     pub declared: Names,
     /// The flags of the last `up` that has selected each service, as the labels that stand for
     /// them. That command may have failed before the service got those.
@@ -62,7 +63,7 @@ pub struct Member {
     /// Whether `compose stop` has stopped it.
     pub is_stopped: bool,
     /// Whether it is a job or a one-shot that is newer than the project's restored data, perhaps
-    /// the migration that was undone. Only a command that brings the files runs it again.
+    /// the migration that was undone. Only `up` runs it again.
     pub is_suspended: bool,
     /// The slots of its replicas. A stopped service starts in them again.
     pub slots: BTreeSet<u64>,

@@ -190,9 +190,7 @@ pub fn new_container(
         .map_or(without, |(network, _)| network)
         .to_owned();
     let mut host_config = host_config(spec, &task.spec.resources)?;
-    if task.starts_on_probation() {
-        host_config.oom_score_adj = Some(crate::probation::OOM_SCORE);
-    }
+    host_config.oom_score_adj = task.probation_score().or(host_config.oom_score_adj);
     if host_config.dns.is_none() {
         // The engine asks the servers that a container was given from the container's namespace,
         // where the data plane answers. It asks the host's servers from the host, since 28.0 all of

@@ -34,7 +34,8 @@ struct Running {
     pid: i64,
     cgroup: Option<Cgroup>,
     first_seen: Instant,
-    is_on_probation: bool,
+    /// Until its probation has ended.
+    probation_score: Option<i64>,
     cpu: CpuRate,
     sample: TaskSample,
 }
@@ -127,18 +128,18 @@ impl Sampler {
                 pid,
                 cgroup: self.host.find_container(container, pid),
                 first_seen: now,
-                is_on_probation: task.starts_on_probation(),
+                probation_score: task.probation_score(),
                 cpu: CpuRate::default(),
                 sample: TaskSample::default(),
             });
             if is_complete || running.is_young(now) {
                 running.read(now);
             }
-            if running.is_on_probation
+            if let Some((score, cgroup)) = running.probation_score.zip(running.cgroup.as_ref())
                 && now - running.first_seen >= probation::PERIOD
-                && let Some(cgroup) = &running.cgroup
+                && probation::end(self.host.proc(), &cgroup.processes(), score)
             {
-                running.is_on_probation = !probation::end(self.host.proc(), &cgroup.processes());
+                running.probation_score = None;
             }
             self.running.insert(task.id.clone(), running);
         }

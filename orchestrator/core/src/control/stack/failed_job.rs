@@ -21,7 +21,7 @@ pub(super) fn has_failed(state: &State, job: &Service) -> bool {
 /// The effect of a step that must not start its service or wait for it; `None` for all others.
 pub(super) fn skip(state: &State, stored: &StackPlan, index: usize) -> Option<Effect> {
     let (plan, step) = (&stored.plan, &stored.plan.steps[index]);
-    if !matches!(plan.verb, Verb::Start | Verb::Restart) {
+    if matches!(plan.verb, Verb::Up | Verb::Create) {
         return None;
     }
     if step.is_wait() {
@@ -30,12 +30,13 @@ pub(super) fn skip(state: &State, stored: &StackPlan, index: usize) -> Option<Ef
     }
     let service = |name: &str| state.stack_service(&stored.stack, name);
     let job = service(&step.name)?;
-    if state.member(job).is_some_and(|member| member.is_suspended) {
+    let starts = matches!(step.action, Action::Deploy { .. } | Action::Start);
+    if starts && state.member(job).is_some_and(|member| member.is_suspended) {
         let reason = "the project's data has been restored since it ran; \
                       \"orchctl compose up\" runs it again";
         return Some(Effect::Kept(reason.to_owned()));
     }
-    if !has_failed(state, job) {
+    if !matches!(plan.verb, Verb::Start | Verb::Restart) || !has_failed(state, job) {
         return None;
     }
     let dependents = waiting_for_end(plan, index);

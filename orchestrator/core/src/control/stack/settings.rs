@@ -20,7 +20,8 @@ pub(super) fn accept(
     services: &BTreeMap<String, PlannedService>,
 ) {
     if let Operation::Deploy(deployment) = &request.operation {
-        let declared = request.dependencies.0.keys().cloned();
+        let aliases = services.values().flat_map(|service| aliases(&service.spec));
+        let declared = request.dependencies.0.keys().cloned().chain(aliases);
         if matches!(deployment.verb, Verb::Up | Verb::Create) {
             record.declared = declared.collect();
         } else if deployment.verb == Verb::Run {
@@ -67,6 +68,12 @@ pub(super) fn follow_labels(tx: &mut Tx<'_>, before: &State) {
             store(tx, stack);
         }
     }
+}
+
+fn aliases(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let stack = stack_of(&spec.labels).unwrap_or_default();
+    let aliases = spec.networks().iter().flat_map(|config| &config.aliases);
+    aliases.map(move |alias| format!("{stack}_{alias}"))
 }
 
 fn flags(spec: &ServiceSpec) -> Labels {

@@ -89,7 +89,7 @@ fn record_steps(tx: &mut Tx<'_>, stored: &StackPlan, begun: &[usize]) {
             && let Some(member) = record.services.get_mut(&step.name)
         {
             member.dependencies = Some(dependencies.clone());
-            member.is_suspended = false;
+            member.is_suspended &= stored.plan.verb == Verb::Run;
         } else if step.action == Action::ForgetData {
             // Here, because removing the services writes one of these configs.
             for name in std::mem::take(&mut record.kept_configs) {

@@ -98,15 +98,15 @@ fn reserve_missing_services(view: &mut View<'_>, project: &str) {
         return;
     };
     let networks = BTreeSet::from_iter(view.out.names.keys().map(|(vni, _)| *vni));
-    for name in &stack.record.declared {
-        if view.state.stack_service(project, name).is_none()
-            && let Some(short) = name.strip_prefix(&format!("{project}_"))
-        {
-            for vni in &networks {
-                for prefix in ["", "tasks."] {
-                    let key = (*vni, format!("{prefix}{short}").to_lowercase());
-                    view.out.names.entry(key).or_default();
-                }
+    let known = BTreeSet::from_iter(view.out.names.keys().map(|(_, name)| name.clone()));
+    let (declared, prefix) = (stack.record.declared.iter(), format!("{project}_"));
+    for short in declared.filter_map(|name| Some(name.strip_prefix(&prefix)?.to_lowercase())) {
+        if known.contains(&short) {
+            continue;
+        }
+        for vni in &networks {
+            for name in [short.clone(), format!("tasks.{short}")] {
+                view.out.names.entry((*vni, name)).or_default();
             }
         }
     }

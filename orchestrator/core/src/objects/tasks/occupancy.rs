@@ -2,8 +2,8 @@
 
 use orch_common::Cause;
 
-use crate::objects::Task;
 use crate::objects::task::TaskOwner;
+use crate::objects::{Reason, Task};
 use crate::task_state::{DesiredState, TaskState};
 
 impl Task {
@@ -54,13 +54,19 @@ impl Task {
             && self.status.state == TaskState::Pending
     }
 
-    /// Whether the kernel should kill it first if memory runs out soon after its start. Its room was
-    /// made for an estimate, and others must not pay if that is too low.
-    pub fn starts_on_probation(&self) -> bool {
+    /// Its `oom_score_adj` at first, if the kernel should kill it before the established tasks. Its
+    /// room was made for an estimate, and others must not pay if that is too low. The scores are
+    /// unusual ones, so that they can be told from those that a program chooses.
+    pub fn probation_score(&self) -> Option<i64> {
         let TaskOwner::Service { labels, .. } = &self.owner else {
-            return false;
+            return None;
         };
-        labels.options().sleep.is_some() && self.spec.container.oom_score_adj == 0
+        if labels.options().sleep.is_none() || self.spec.container.oom_score_adj != 0 {
+            return None;
+        }
+        // A task that wakes has been measured before.
+        let wakes = self.replaces.iter().any(|old| old.reason == Reason::Sleep);
+        Some(if wakes { 499 } else { 999 })
     }
 
     /// Whether it has failed or was rejected.

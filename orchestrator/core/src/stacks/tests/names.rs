@@ -13,10 +13,16 @@ fn service_has_its_name_in_the_project_even_if_up_never_creates_it() {
         before = world.bench.state.clone();
         assert_eq!(**followed.desired(), common(&before));
         let mut names = followed.desired().project_names.get(SHOP)?.iter();
-        names.find_map(|((_, name), addresses)| (name == "web").then_some(addresses.len()))
+        let found = names.find_map(|((_, name), all)| (name == "web").then_some(all.len()));
+        let mut names = followed.desired().project_names[SHOP].keys();
+        assert_eq!(names.any(|(_, name)| name == "www"), found.is_some());
+        found
     };
     assert_eq!(addresses_of_web(&world), None);
-    let plan = world.submit(up(&world, BROKEN)).unwrap();
+    let mut submission = up(&world, BROKEN);
+    let web = &mut submission.services.get_mut("shop_web").unwrap().spec;
+    web.task.networks[0].aliases.push("www".to_owned());
+    let plan = world.submit(submission).unwrap();
     assert_eq!(addresses_of_web(&world), Some(0));
     world.cancel(&plan);
     world.lead();

@@ -278,7 +278,7 @@ fn stopped_newer_and_finished_services_do_not_start() {
 }
 
 #[test]
-fn undone_migration_runs_again_with_up_but_not_with_restart() {
+fn undone_migration_runs_again_only_with_up() {
     let mut shop = after_bad_deployment();
     let id = shop.begin_restore("safe", true).unwrap();
     shop.finish(&id);
@@ -295,7 +295,9 @@ fn undone_migration_runs_again_with_up_but_not_with_restart() {
         shop.finish(&id);
         shop.world.service("migrate").unwrap().spec != job.spec
     };
-    assert!(!runs_migration(&mut shop, Verb::Restart));
+    for verb in [Verb::Run, Verb::Scale, Verb::Rollback, Verb::Restart] {
+        assert!(!runs_migration(&mut shop, verb), "{verb:?}");
+    }
     assert!(runs_migration(&mut shop, Verb::Up));
     assert!(runs_migration(&mut shop, Verb::Restart));
 }

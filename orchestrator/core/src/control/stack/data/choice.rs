@@ -17,6 +17,8 @@ use crate::store::State;
 use crate::time::Timestamp;
 use crate::volume_lifecycle::defaults::{self, Contents};
 
+const END_OF_TIME: Timestamp = Timestamp::from_nanos(u64::MAX);
+
 /// Which backup a user means.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Moment {
@@ -58,7 +60,16 @@ pub fn choose<'a>(
     for (name, coverage) in survey(state, &stack) {
         match (&coverage, moment) {
             (Coverage::LeftOut(_), _) | (_, Moment::Named(_)) => {}
-            (_, Moment::Last) => choice.take_last(state, repositories, &name)?,
+            (_, Moment::Last) => {
+                choice.take_last(state, repositories, &name)?;
+                let kind = stack.record.volumes.get(&name);
+                // Only its earlier generations may have backups.
+                if matches!(kind, Some(OwnedVolume::Anonymous(_)))
+                    && !choice.snapshots.contains_key(&name)
+                {
+                    choice.take_at(state, repositories, &stack.name, &name, END_OF_TIME)?;
+                }
+            }
             (_, Moment::At(time)) => {
                 choice.take_at(state, repositories, &stack.name, &name, *time)?
             }

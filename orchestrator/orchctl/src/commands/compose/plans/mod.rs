@@ -14,7 +14,7 @@ use orch_stack::graph::Graph;
 use orch_stack::labels::ONE_OFF;
 use orch_stack::plan::Plan;
 use orch_stack::planner;
-use orch_stack::request::{Operation, Request};
+use orch_stack::request::{Operation, Request, Verb};
 
 use report::Report;
 pub use signals::{has_pre_stop_hook, signal};
@@ -120,7 +120,12 @@ async fn attempt(
     interrupts: &mut Signal,
 ) -> Result<bool> {
     let (plan, project) = (submission.plan()?, &submission.project);
-    if plan.steps.is_empty() && submission.specs.is_empty() {
+    // The job of a first `run` must not find other projects under the names of its own services.
+    let mut names = submission.request.dependencies.0.keys();
+    let declares_names = plan.verb == Verb::Run
+        && matches!(project.source, Source::Leader(_))
+        && names.any(|name| !project.record.declared.contains(name));
+    if plan.steps.is_empty() && submission.specs.is_empty() && !declares_names {
         return Ok(true);
     }
     let mut changed = Vec::from_iter(project.services.values());
