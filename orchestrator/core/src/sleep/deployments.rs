@@ -52,7 +52,7 @@ pub(super) fn release(tx: &mut Tx<'_>, group: &str) -> bool {
     !held.is_empty()
 }
 
-/// Forgets how much memory the services of the held tasks have used. Returns whether any had a peak.
+/// Forgets the peaks of the held tasks' services. Returns whether any had one.
 pub(super) fn forget_peaks(tx: &mut Tx<'_>, group: &str) -> bool {
     let mut had_peak = false;
     for task in held_tasks(tx, group) {

@@ -100,8 +100,8 @@ pub(super) fn advance(tx: &mut Tx<'_>, records: &mut Records, now: Timestamp) {
     }
 }
 
-/// Starts a group whose peaks can never fit, if it is being deployed. Otherwise nothing could fix the
-/// leak that has caused them. Its tasks are on probation, so the kernel spares the others.
+/// Starts a group whose peaks can never fit, if it is being deployed. Otherwise nothing could fix
+/// the leak that has caused them. Its tasks are on probation, so the kernel spares the others.
 fn start_for_a_fix(tx: &mut Tx<'_>, group: &SleepGroup) -> bool {
     let is_deployed = tx
         .unfinished_plans()

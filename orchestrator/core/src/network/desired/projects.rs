@@ -91,8 +91,8 @@ fn names(state: &State, project: &str) -> Names {
     view.out.names
 }
 
-/// A failed `up`, or a `run`, leaves services of the files uncreated. Their networks are unknown, so
-/// their names lead nowhere on all those of the project.
+/// A failed `up`, or a `run`, leaves services of the files uncreated. Their networks are unknown,
+/// so their names lead nowhere on all those of the project.
 fn reserve_missing_services(view: &mut View<'_>, project: &str) {
     let Some(stack) = view.state.stack_by_name(project) else {
         return;
