@@ -93,6 +93,9 @@ impl Cluster {
             .filter(|saved| repository.is_of_line(saved))
         {
             let name = &saved.volume;
+            if self.is_abandoned_clone(name) {
+                continue;
+            }
             ensure!(
                 Check::RecoveryIsComplete
                     .given(!name.is_empty() && self.state.volume(name).is_none()),

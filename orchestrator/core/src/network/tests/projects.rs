@@ -152,9 +152,9 @@ fn policy_chooses_among_the_networks_of_the_own_service() {
 
 #[test]
 fn stacks_and_older_clusters_see_all_services_with_a_name() {
+    type NewSpec = fn(&str, &[&NetworkId]) -> ServiceSpec;
     let upgraded = Bench::with_nodes(1).upgraded();
-    let kinds: [(_, fn(&str, &[&NetworkId]) -> ServiceSpec); 2] =
-        [(upgraded, of_stack), (Bench::with_nodes(1), of_project)];
+    let kinds: [(_, NewSpec); 2] = [(upgraded, of_stack), (Bench::with_nodes(1), of_project)];
     for (bench, spec) in kinds {
         let mut scene = Scene::new(bench);
         let shared = scene.shared.clone();
