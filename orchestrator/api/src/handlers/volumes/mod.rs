@@ -97,7 +97,7 @@ const ACTIONS: [Action; 8] = [
     Action("clone", |name, given| {
         Some(VolumeCommand::Clone {
             name,
-            new_name: given.new_name.unwrap_or_default(),
+            new_name: given.new_name?,
         })
     }),
     Action("verify", |name, _| Some(VolumeCommand::Verify(name))),
@@ -138,7 +138,8 @@ async fn act(
         let reason = "restoring volumes together needs orchd 0.6.0 on every manager";
         return Err(ApiError::bad_request(reason));
     }
-    let command = command(name, arguments).ok_or_else(|| ApiError::bad_request("name a node"))?;
+    let missing = || ApiError::bad_request("name a node, or for a clone the new volume");
+    let command = command(name, arguments).ok_or_else(missing)?;
     let may_queue = params.truth("queue")? && manager.state().level() >= Level::FIFTH;
     let command = if may_queue { command.queued() } else { command };
     let operation = caller.run(&manager, Command::Volume(command)).await?;
