@@ -49,12 +49,6 @@ impl Cluster {
         })
     }
 
-    /// Whether a volume is a clone whose service the cluster has lost by going back in time.
-    /// Without a service, its record ends like that of any unused volume.
-    pub(super) fn is_abandoned_clone(&self, name: &str) -> bool {
-        name.starts_with(PREFIX) && self.state.service_by_name(name).is_none()
-    }
-
     pub(super) fn repeat_failed_clones(&mut self) -> Result<(), Violation> {
         let failed = self
             .state

@@ -409,17 +409,18 @@ impl Cluster {
         };
         line.push(self.dice.number(0..=u64::MAX));
         self.history.repository.line = line;
+        let manager = self.hosts[0].id.clone();
+        let address = (self.hosts[0].address, 2377).into();
+        // The fork stores the backup's own version, which says what the cluster has forgotten.
+        let mut tx = Tx::new(&backup, self.now, &mut self.entropy);
+        let forced = control::force_new_cluster(&mut tx, &manager, 1, address);
+        forced.map_err(|error| Violation::error(error.to_string()))?;
+        let changes = tx.into_changes();
         let applied = backup.apply(self.state.version() + 1, Vec::new());
         applied.map_err(|error| Violation::error(error.to_string()))?;
         (self.state, self.reconciler) = (backup, Reconciler::default());
         self.connected.clear();
         self.publication = Publication::default();
-        let manager = self.hosts[0].id.clone();
-        let address = (self.hosts[0].address, 2377).into();
-        let mut tx = Tx::new(&self.state, self.now, &mut self.entropy);
-        let forced = control::force_new_cluster(&mut tx, &manager, 1, address);
-        forced.map_err(|error| Violation::error(error.to_string()))?;
-        let changes = tx.into_changes();
         self.commit(changes)?;
         self.note_uncertainty();
         // The hosts that the backup has as down are not waited for either.

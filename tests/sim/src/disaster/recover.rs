@@ -93,12 +93,12 @@ impl Cluster {
             .filter(|saved| repository.is_of_line(saved))
         {
             let name = &saved.volume;
-            if self.is_abandoned_clone(name) {
-                continue;
-            }
+            // The cluster's state may be older than a volume. If a node has it, it is not lost.
+            let mut nodes = self.state.nodes();
+            let has_survived = nodes.any(|node| node.may_serve() && node.has_volume(name));
+            let is_unknown = !name.is_empty() && self.state.volume(name).is_none();
             ensure!(
-                Check::RecoveryIsComplete
-                    .given(!name.is_empty() && self.state.volume(name).is_none()),
+                Check::RecoveryIsComplete.given(is_unknown && !has_survived),
                 plan.sources.contains_key(name),
                 "a recovery passes over the saved volume {name}: {:#?}",
                 plan.skipped
