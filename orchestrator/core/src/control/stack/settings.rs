@@ -21,11 +21,16 @@ pub(super) fn accept(
 ) {
     if let Operation::Deploy(deployment) = &request.operation {
         let aliases = services.values().flat_map(|service| aliases(&service.spec));
-        let declared = request.dependencies.0.keys().cloned().chain(aliases);
-        if matches!(deployment.verb, Verb::Up | Verb::Create) {
-            record.declared = declared.collect();
-        } else if deployment.verb == Verb::Run {
-            record.declared.extend(declared);
+        let in_files = &request.dependencies.0;
+        // Only the selected services bring their aliases.
+        let has_all = in_files.keys().all(|name| services.contains_key(name));
+        if has_all && matches!(deployment.verb, Verb::Up | Verb::Create) {
+            record.declared.clear();
+        }
+        if matches!(deployment.verb, Verb::Up | Verb::Create | Verb::Run) {
+            record
+                .declared
+                .extend(in_files.keys().cloned().chain(aliases));
         }
     }
     match &request.operation {

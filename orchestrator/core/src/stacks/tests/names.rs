@@ -27,6 +27,12 @@ fn service_has_its_name_in_the_project_even_if_up_never_creates_it() {
     world.cancel(&plan);
     world.lead();
     assert_eq!(addresses_of_web(&world), Some(0));
+    let only_db = vec![world.spec("db", 1)];
+    let submission = world.deployment(Deployment::default(), only_db, graph(&[("web", "db")]));
+    let plan = world.submit(submission).unwrap();
+    assert_eq!(addresses_of_web(&world), Some(0));
+    world.cancel(&plan);
+    world.lead();
     let without_web = vec![world.spec("db", 1)];
     let submission = world.deployment(Deployment::default(), without_web, Graph::default());
     world.submit(submission).unwrap();
