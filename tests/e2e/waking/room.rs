@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use orch_lab::lab::Options;
 use orch_lab::lab::projects::Project;
 use orch_lab::sleep::{connect, get};
-use orch_lab::story::stage::{SOON, Stage};
+use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
 use crate::faults::Fault;
@@ -101,6 +101,12 @@ fn new_branch_that_outgrows_its_estimate_is_killed_instead_of_a_larger_process()
             ensure!(left.split_whitespace().count() < 4, "it has {left}");
             Ok(())
         })?;
-        stage.holds("a keeps its process", run(score).map(drop))
+        stage.holds("a keeps its process", run(score).map(drop))?;
+        run("orchctl compose -p b down; orchctl stack sleep a; orchctl stack wake a")?;
+        wait::until(
+            "a to wake with a lower score than a new branch",
+            SOON,
+            || contains(&run(score)?, &["499"]),
+        )
     })
 }

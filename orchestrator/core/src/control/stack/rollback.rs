@@ -144,7 +144,8 @@ pub(super) fn target<'a>(
         (_, None) => "it has no earlier deployment to return to".to_owned(),
         (None, Some(number)) => format!("it has no deployment {number}"),
         (Some(entry), Some(number)) if entry.outcome == Outcome::Succeeded => format!(
-            "deployment {number} is not among the {RESTORABLE} whose images and files are kept"
+            "the images and files of deployment {number} are gone, because only the last \
+             {RESTORABLE} deployments since \"down\" keep theirs"
         ),
         (Some(_), Some(number)) => format!("deployment {number} has not succeeded"),
     };
