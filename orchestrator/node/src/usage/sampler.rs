@@ -92,9 +92,18 @@ impl Sampler {
         if is_complete {
             self.complete_at = Some(now);
         }
+        // The leader subtracts the tasks' memory from the node's. A task that ends or grows
+        // meanwhile must not make the rest seem smaller, so the larger of two readings counts.
+        let before = self.host.memory();
         self.read_tasks(tasks, is_complete, now);
+        let (limited, mut memory) = self.host.memory().unzip();
+        // The first task may just have revealed the node's limit.
+        if let Some(((_, before), after)) = before.zip(memory.as_mut())
+            && before.total == after.total
+        {
+            after.used = after.used.max(before.used);
+        }
         let of_tasks = self.count_oom_kills(tasks);
-        let (limited, memory) = self.host.memory().unzip();
         let limited = limited.flatten();
         let (time, cpus) = self.host.cpu().unzip();
         let cpu = self.cpu.next(time, now).zip(cpus);
@@ -134,6 +143,9 @@ impl Sampler {
             });
             if is_complete || running.is_young(now) {
                 running.read(now);
+            } else if let Some(cgroup) = &running.cgroup {
+                // It is part of the node's figure, so both must be from the same moment.
+                running.sample.memory = cgroup.working_set();
             }
             if let Some((score, cgroup)) = running.probation_score.zip(running.cgroup.as_ref())
                 && now - running.first_seen >= probation::PERIOD

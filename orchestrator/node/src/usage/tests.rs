@@ -171,6 +171,20 @@ fn node_in_a_cgroup_v1_reports_its_limits() {
     assert_eq!((task.memory, task.cpu), (Some(800), None));
 }
 
+/// Otherwise the leader would count its memory as free twice, once the task has ended.
+#[test]
+fn task_that_exits_between_two_complete_samples_has_no_memory_in_the_next_one() {
+    let machine = limited_v1();
+    let (mut sampler, start, tasks) = (Sampler::new(machine.0.path()), Instant::now(), [task()]);
+    let mut memory_after = |seconds| {
+        let sample = sampler.sample(&tasks, None, start + Duration::from_secs(seconds));
+        sample.tasks[&tasks[0].id].memory
+    };
+    assert_eq!([memory_after(0), memory_after(60)], [Some(800); 2]);
+    machine.write(&[("memory/n1/c0ffee/memory.usage_in_bytes", "100\n")]);
+    assert_eq!(memory_after(62), Some(0));
+}
+
 #[test]
 fn oom_kill_that_ends_a_task_counts_once() {
     let machine = limited_v1();
