@@ -19,9 +19,8 @@ use crate::waking::room::{await_peak, web_port};
 use crate::waking::{VISIT, shop};
 
 /// MiB of each node, and of each web server. A third one on a node would be killed.
-/// Two must fit anywhere, because the first ones are placed before their size is known. The node
-/// itself needs the rest: its disk is in memory, and fills with the branches' databases.
-const NODE: u64 = 2304;
+/// Two must fit anywhere, because the first ones are placed before their size is known.
+const NODE: u64 = 2048;
 const WEB: u64 = 600;
 const BRANCHES: usize = 30;
 /// The branches that are opened in each round.
@@ -32,6 +31,8 @@ const VISITORS: usize = 4;
 fn thirty_branches_take_turns_without_an_oom_kill_or_a_failed_request() -> Result<()> {
     let options = Options {
         memory: Some(NODE),
+        // Without one, the branches' databases would fill the node's memory.
+        disk: Some(8192),
         ..Options::swarm(3)
     };
     let before = oom_kills()?;

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use xtask_base::workspace;
 
 use super::host::{Daemon, Host};
 use super::layout::{Description, switch_address};
@@ -37,13 +38,15 @@ pub fn boot(host: Host, lab: &Description) -> Result<()> {
 }
 
 /// Mounts a new ext4 file system as the engine's directory. The loop device ends with the host.
+/// Its file is on this machine's disk, because data in memory would count as the host's.
 pub fn add_disk(host: Host, mebibytes: u64) -> Result<()> {
-    let script = r#"mkdir "$0" && mkfs.ext4 -q -m 0 "$0.img" "$1"M &&
-        mount -o loop,discard "$0.img" "$0""#;
+    let script = r#"set -e; file=$(mktemp --tmpdir="$2" disk.XXXXXX); trap 'rm "$file"' EXIT
+        mkdir "$0"; mkfs.ext4 -q -m 0 "$file" "$1"M; mount -o loop,discard "$file" "$0""#;
     let shell = host.cmd("sh")?.args(["-c", script]);
     shell
         .arg(host.state().join("engine"))
         .arg(mebibytes.to_string())
+        .arg(workspace::target())
         .ok()
         .map(drop)
 }
