@@ -18,6 +18,8 @@ use super::{CALL_TIMEOUT, Engine, EngineError};
 /// The classic store copies a whole image before it responds to either call.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3600);
 const PARALLEL_INSPECTIONS: usize = 8;
+/// In both image stores, a list fails if an image is removed meanwhile (moby/moby#52688, #21215).
+const LIST_ATTEMPTS: usize = 5;
 
 /// An image of the engine.
 #[derive(Debug, Clone)]
@@ -50,10 +52,14 @@ impl Engine {
     /// The IDs and names of all images.
     pub async fn image_tags(&self) -> Result<Vec<(String, Vec<String>)>, EngineError> {
         let docker = self.docker(CALL_TIMEOUT)?;
-        let listed = docker
-            .list_images(None::<ListImagesOptions>)
-            .await
-            .map_err(self.error())?;
+        let mut attempts = 1;
+        let listed = loop {
+            let listing = docker.list_images(None::<ListImagesOptions>);
+            match listing.await.map_err(self.error()) {
+                Err(error) if !error.is_unreachable() && attempts < LIST_ATTEMPTS => attempts += 1,
+                result => break result?,
+            }
+        };
         Ok(listed
             .into_iter()
             .map(|image| (image.id, image.repo_tags))
@@ -160,5 +166,37 @@ impl Engine {
         };
         let removed = docker.remove_image(name, Some(options), None).await;
         found(removed.map_err(self.error())).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::Router;
+    use axum::routing::get;
+    use http::StatusCode;
+    use tokio::net::UnixListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn list_of_images_is_repeated_after_a_removal_has_broken_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("engine.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let lists = Arc::new(AtomicUsize::new(0));
+        let list = move || async move {
+            match lists.fetch_add(1, Ordering::Relaxed) {
+                1 => (StatusCode::OK, "[]"),
+                _ => (StatusCode::NOT_FOUND, r#"{"message": "no content"}"#),
+            }
+        };
+        let app = Router::new().route("/images/json", get(list));
+        let _serving = tokio::spawn(async move { axum::serve(listener, app).await });
+        let engine = Engine::new(&socket);
+        assert_eq!(engine.image_tags().await.unwrap(), []);
+        assert!(engine.image_tags().await.is_err(), "it gives up");
     }
 }

@@ -118,15 +118,27 @@ struct ImageSummary {
     repo_tags: Option<Vec<String>>,
 }
 
+/// The engine's list fails if another job removes an image meanwhile (moby/moby#52688).
+async fn list_built(engine: &Engine, project: &str) -> Result<Vec<ImageSummary>> {
+    const ATTEMPTS: usize = 5;
+    let filters = json!({"label": [format!("{PROJECT}={project}")]}).to_string();
+    let mut attempts = 1;
+    loop {
+        let call = engine.client.get("/images/json").query("filters", &filters);
+        match call.json().await {
+            Err(error) if error.is_not_found() && attempts < ATTEMPTS => attempts += 1,
+            result => return Ok(result?),
+        }
+    }
+}
+
 impl BuiltImages {
     /// Of their names, only the `pushed` ones count: a user has given any others.
     pub async fn find(client: &Client, project: &str, pushed: &Names) -> Result<Self> {
         let engine = image::engines(client).await?.into_iter().next();
         let mut references = Names::new();
         if let Some(engine) = &engine {
-            let filters = json!({"label": [format!("{PROJECT}={project}")]}).to_string();
-            let call = engine.client.get("/images/json").query("filters", &filters);
-            for image in call.json::<Vec<ImageSummary>>().await? {
+            for image in list_built(engine, project).await? {
                 let tags = image.repo_tags.unwrap_or_default();
                 if tags.iter().all(|tag| tag == "<none>:<none>") {
                     references.insert(image.id);
