@@ -26,24 +26,26 @@ const WORKER_CPU: Metric =
 
 pub fn run(run: &mut Run) -> Result<Results> {
     let mut samples = Samples::of(LARGEST);
-    for _ in run.each_round() {
-        let lab = Lab::up(Options {
-            engines_only: true,
-            ..Options::daemons(HOSTS)
-        })?;
-        crowd::pin_neighbours(lab.hosts())?;
-        let mut members = 0;
-        for size in SIZES {
-            let hosts = &lab.hosts()[..size];
-            crowd::grow(hosts, members, &[])?;
-            if members == 0 {
-                deploy(hosts[0])?;
-            }
-            members = size;
+    let lab = Lab::up(Options {
+        engines_only: true,
+        ..Options::daemons(HOSTS)
+    })?;
+    crowd::pin_neighbours(lab.hosts())?;
+    let mut members = 0;
+    for size in SIZES {
+        let hosts = &lab.hosts()[..size];
+        crowd::grow(hosts, members, &[])?;
+        if members == 0 {
+            deploy(hosts[0])?;
+        }
+        members = size;
+        await_tasks(hosts)?;
+        process::warm_up();
+        for _ in run.each_round() {
             measure(hosts, &mut samples)?;
         }
-        run.end(lab)?;
     }
+    run.end(lab)?;
     let [leader, worker] = [LEADER_CPU, WORKER_CPU].map(|metric| {
         let [small, large] = [SMALLEST, LARGEST].map(|size| samples.median(metric, size));
         format!("from {small:.2} to {large:.2} %")
@@ -63,21 +65,24 @@ fn deploy(manager: Host) -> Result<()> {
     Ok(())
 }
 
-fn measure(hosts: &[Host], samples: &mut Samples) -> Result<()> {
+fn await_tasks(hosts: &[Host]) -> Result<()> {
     wait::until("a task on each node", LONG, || {
         let running = Cluster::new(hosts).running("idle")?.len();
         ensure!(running == hosts.len(), "{running} run");
         Ok(())
-    })?;
+    })
+}
+
+fn measure(hosts: &[Host], samples: &mut Samples) -> Result<()> {
     let leader = Process::of(https::leader(hosts)?, Daemon::Orchd)?;
     let worker = Process::of(hosts[3], Daemon::Orchd)?;
-    let usages = process::idle(&[leader, worker])?;
+    let usages = process::still_idle(&[leader, worker])?;
     let size = format!("{} nodes", hosts.len());
     let roles = [("leader", LEADER_CPU), ("worker", WORKER_CPU)];
     for ((role, cpu), usage) in roles.into_iter().zip(usages) {
         samples.add(cpu, &size, usage.cpu_percent);
         for (resource, unit, value) in [
-            ("memory, without BPF maps", "MB", usage.megabytes),
+            ("memory", "MB", usage.megabytes),
             ("wakeups", "per s", usage.wakeups_per_second),
             ("traffic", "kB/s", usage.uplink_bytes_per_second / 1e3),
         ] {

@@ -114,7 +114,17 @@ impl Process {
 
 /// Waits for the sampler's warm-up, and then measures all processes over the same interval.
 pub fn idle(processes: &[Process]) -> Result<Vec<Usage>> {
+    warm_up();
+    still_idle(processes)
+}
+
+/// Waits until orchd no longer treats its tasks as new.
+pub fn warm_up() {
     thread::sleep(WARM_UP);
+}
+
+/// Measures processes that have had their warm-up.
+pub fn still_idle(processes: &[Process]) -> Result<Vec<Usage>> {
     let before = Vec::from_iter(processes.iter().map(|process| process.counters()));
     let began = Instant::now();
     thread::sleep(IDLE);
