@@ -85,7 +85,8 @@ pub struct NodeAdd {
     #[arg(long)]
     pub open_firewall: bool,
     /// Debian package of orchd, once for each architecture [default: that of orchctl's version in
-    /// this directory, in target/package or beside orchctl]
+    /// this directory, in target/package or beside orchctl, or else downloaded from orchctl's
+    /// release or the mirror in `ORCH_RELEASE_URL`]
     #[arg(long, value_name = "FILE")]
     pub package: Vec<Deb>,
     /// Back up the cluster, and upgrade these hosts one at a time

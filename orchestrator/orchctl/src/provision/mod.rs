@@ -303,7 +303,8 @@ fn package(host: &Host, request: &Request) -> Result<Deb, String> {
         };
         format!(
             "its architecture is {needed}, but {found}: pass --package with the file from \
-             `cargo xtask package --arch {needed}`"
+             `cargo xtask package --arch {needed}`, or omit --package and set ORCH_RELEASE_URL to \
+             the HTTPS directory of a release's downloads"
         )
     })
 }

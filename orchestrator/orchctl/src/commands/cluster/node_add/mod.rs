@@ -2,10 +2,12 @@
 
 mod addresses;
 mod checks;
+mod release;
 mod server;
 mod steps;
 mod target;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -18,6 +20,7 @@ use crate::client::{Client, with_causes};
 use crate::commands::{backup, fail_with};
 use crate::provision::{self, Action, Cluster, Deb, Encryption, Host, Membership, Request, Step};
 use crate::{input, output};
+use release::Release;
 use server::Server;
 use target::Target;
 
@@ -43,6 +46,12 @@ pub async fn run(flags: &ConnectionFlags, args: &NodeAdd) -> Result<()> {
     };
     let survey = Survey::take(flags, args).await?;
     let Survey { hosts, cluster, .. } = &survey;
+    // Typed packages may have another version, which a download must not be mixed with.
+    let release = Release::find().filter(|_| args.package.is_empty());
+    let mut downloads = release.as_ref().map_or_else(Vec::new, |release| {
+        missing_packages(release, hosts, &request)
+    });
+    request.packages.extend_from_slice(&downloads);
     let refusal = |reasons: Vec<String>| anyhow!("{}\nNothing was changed.", reasons.join("\n"));
     let mut steps = provision::plan(hosts, cluster, &request).map_err(refusal)?;
     let spare = provision::spare_managers(hosts, cluster, &request);
@@ -55,7 +64,8 @@ pub async fn run(flags: &ConnectionFlags, args: &NodeAdd) -> Result<()> {
     }
     let closed = survey.closed_ports(&steps, &request).await?;
     ensure!(closed.is_empty(), refusal(closed));
-    survey.show(&steps, &request)?;
+    downloads.retain(|package| installs(&steps, package));
+    survey.show(&steps, &request, &downloads)?;
     if args.dry_run {
         if !spare.is_empty() {
             output::warn_once("only three managers survive the loss of one: pass --manager");
@@ -67,6 +77,12 @@ pub async fn run(flags: &ConnectionFlags, args: &NodeAdd) -> Result<()> {
         !asks || input::agreed("Continue? [y/N] ")?,
         "Nothing was changed."
     );
+    if let Some(release) = release {
+        release.download(&downloads).await.map_err(|error| {
+            let advice = "Try again, name a mirror in ORCH_RELEASE_URL, or pass --package FILE.";
+            refusal(vec![with_causes(error.as_ref()), advice.to_owned()])
+        })?;
+    }
     survey
         .follow(&steps, &request, args.yes)
         .await
@@ -89,8 +105,7 @@ fn packages(typed: &[Deb]) -> Result<Vec<Deb>> {
     let beside = std::env::current_exe()?.with_file_name("");
     let of_build = beside.with_file_name("package");
     let directories = [PathBuf::new(), "target/package".into(), beside, of_build];
-    let names = ["amd64", "arm64"]
-        .map(|architecture| format!("orchd_{}_{architecture}.deb", env!("CARGO_PKG_VERSION")));
+    let names = ["amd64", "arm64"].map(release::package_name);
     let files = directories
         .iter()
         .flat_map(|directory| names.iter().map(|name| directory.join(name)));
@@ -98,6 +113,26 @@ fn packages(typed: &[Deb]) -> Result<Vec<Deb>> {
         .filter(|file| file.is_file())
         .filter_map(|file| file.to_str()?.parse().ok())
         .collect())
+}
+
+/// The release's package for each architecture of the hosts that has no local one.
+fn missing_packages(release: &Release, hosts: &[Host], request: &Request) -> Vec<Deb> {
+    let mut architectures =
+        BTreeSet::from_iter(hosts.iter().filter_map(|host| host.architecture.as_deref()));
+    for local in &request.packages {
+        architectures.remove(local.architecture.as_str());
+    }
+    architectures
+        .into_iter()
+        .filter_map(|architecture| release.package(architecture))
+        .collect()
+}
+
+fn installs(steps: &[Step], wanted: &Deb) -> bool {
+    steps.iter().any(|(_, action)| {
+        matches!(action, Action::Install(package) | Action::Upgrade { package, .. }
+            if package == wanted)
+    })
 }
 
 fn has_upgrades(steps: &[Step]) -> bool {
@@ -181,7 +216,7 @@ impl Survey {
         self.hosts.iter().filter_map(advise).collect()
     }
 
-    fn show(&self, steps: &[Step], request: &Request) -> Result<()> {
+    fn show(&self, steps: &[Step], request: &Request, downloads: &[Deb]) -> Result<()> {
         let mut managers =
             Vec::from_iter(self.cluster.managers().map(|node| node.hostname.as_str()));
         managers.sort_unstable();
@@ -189,6 +224,10 @@ impl Survey {
             [] => "Plan for a new cluster:".to_owned(),
             _ => format!("Plan for the cluster of {}:", managers.join(", ")),
         }];
+        for package in downloads {
+            let name = release::package_name(&package.architecture);
+            lines.push(format!("download and verify {name}"));
+        }
         lines.extend(
             has_upgrades(steps).then(|| "back up the cluster into this directory".to_owned()),
         );
