@@ -9,6 +9,26 @@ use crate::faults::Fault;
 use crate::harness::in_lab_with;
 
 const ADD: &str = "orchctl node add root@n1 root@n2 root@n3";
+/// Moves the laptop's package into a release, and makes a CA and a certificate for its server.
+const RELEASE: &str = "mkdir release; mv orchd_*.deb release
+    (cd release; sha256sum orchd_*.deb >SHA256SUMS)
+    new='openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256'
+    $new -subj /CN=CA -keyout ca.key -out ca.pem
+    $new -subj /CN=release -keyout server.key -out server.pem -CA ca.pem -CAkey ca.key \
+        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
+/// Serves the release over HTTPS while the command in its arguments runs.
+const WITH_RELEASE: &str = r#"
+import functools, http.server, os, ssl, subprocess, sys, threading
+handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory="release")
+server = http.server.HTTPServer(("127.0.0.1", 0), handler)
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain("server.pem", "server.key")
+server.socket = tls.wrap_socket(server.socket, server_side=True)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+os.environ["ORCH_RELEASE_URL"] = f"https://127.0.0.1:{server.server_port}"
+os.environ["CURL_CA_BUNDLE"] = "ca.pem"
+sys.exit(subprocess.call(sys.argv[1:]))
+"#;
 
 #[test]
 fn empty_servers_become_a_cluster_whose_contexts_survive_a_manager() -> Result<()> {
@@ -53,6 +73,48 @@ fn two_servers_become_a_cluster_that_the_laptop_deploys_to() -> Result<()> {
             stage.host(1)?.address()
         );
         stage.on_laptop(&deploy, &["storefront"]).map(drop)
+    })
+}
+
+#[test]
+fn servers_are_installed_from_a_release_without_a_local_package() -> Result<()> {
+    let options = Options {
+        kind: Kind::Full,
+        engines_only: true,
+        ..Options::daemons(2)
+    };
+    in_lab_with(options, &[Fault::MembershipChange], |stage| {
+        servers::set_up_laptop(stage.cluster.hosts())?;
+        std::fs::write(servers::home().join("with_release.py"), WITH_RELEASE)?;
+        stage.on_laptop(RELEASE, &[])?;
+        // A copy, because orchctl would find a package beside the built program.
+        stage.on_laptop("cp \"$(command -v orchctl)\" bin/orchctl", &[])?;
+        let add = "orchctl node add root@n1 root@n2";
+        stage.on_laptop(
+            &format!("! {add}"),
+            &["no package was found", "ORCH_RELEASE_URL"],
+        )?;
+
+        let add = format!("python3 with_release.py {add}");
+        stage.on_laptop(
+            &format!(
+                "sed -i.good 's/^[0-9a-f]*/{:064}/' release/SHA256SUMS; ! {add}",
+                0
+            ),
+            &["is damaged", "Nothing was changed"],
+        )?;
+        ensure!(!stage.host(1)?.path("/usr/bin/orchd")?.exists());
+
+        stage.on_laptop("mv release/SHA256SUMS.good release/SHA256SUMS", &[])?;
+        let printed = stage.on_laptop(&add, &["Nodes: 2"])?;
+        ensure!(
+            printed.matches("Downloading").count() == 1,
+            "two servers of one architecture share a download"
+        );
+        let local = format!("mv release/orchd_*.deb .; rm release/SHA256SUMS; {add} --upgrade");
+        stage
+            .on_laptop(&local, &["so orchd_", "Nodes: 2"])
+            .map(drop)
     })
 }
 
