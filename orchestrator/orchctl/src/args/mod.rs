@@ -232,6 +232,9 @@ pub enum Command {
         /// Output directory
         #[arg(value_name = "FOLDER")]
         folder: std::path::PathBuf,
+        /// Write Markdown instead, for `cargo xtask site`
+        #[arg(long, hide = true)]
+        markdown: bool,
     },
 }
 

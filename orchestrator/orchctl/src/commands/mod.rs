@@ -90,7 +90,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Doctor(args) => doctor::run(&client()?, &args).await,
         Command::Context(command) => context::run(&cli.connection, command).await,
         Command::Completion { shell } => manual::completion(shell),
-        Command::Man { folder } => manual::pages(&folder),
+        Command::Man { folder, markdown } => manual::pages(&folder, markdown),
     }
 }
 
