@@ -12,6 +12,7 @@ mod lint;
 mod privileges;
 mod release;
 mod sim;
+mod site;
 mod test;
 mod up;
 
@@ -48,6 +49,8 @@ enum Task {
     },
     /// Build what users install: a package for Debian and Ubuntu, and a tarball
     Package(package::Options),
+    /// Build the documentation as a site in target/site, and check its links; needs micromamba
+    Site,
     /// Run every test suite, then build the packages of both architectures; needs root
     Release(release::Options),
     /// Check formatting, clippy and the house rules
@@ -169,6 +172,7 @@ fn run(task: Task) -> Result<u8> {
             println!("{}", object?.display());
         }
         Task::Package(options) => package::run(&options)?,
+        Task::Site => site::run()?,
         Task::Release(options) => release::run(&options)?,
         Task::Lint => lint::run()?,
         Task::Demo(options) => demo::run(&options)?,

@@ -1,5 +1,5 @@
-//! `cargo xtask release`: runs every test suite, then builds the packages of both architectures
-//! and their checksums.
+//! `cargo xtask release`: runs every test suite, then builds the site, the packages of both
+//! architectures and their checksums.
 //!
 //! The next run skips what has passed, see [`Journal`]. Nothing is tagged or published.
 
@@ -82,7 +82,8 @@ pub fn run(options: &Options) -> Result<()> {
         println!("release: run `cargo xtask release` for the other suites and the packages");
         return Ok(());
     }
-    // Packages are never skipped: `package --debug` may have replaced them since.
+    // What is built is never skipped: `package --debug` may have replaced a package since.
+    xtask("site")?;
     let mut files = Vec::new();
     for arch in Arch::value_variants() {
         xtask(&format!("package --arch {arch}"))?;
