@@ -3,6 +3,8 @@ name: CI
 on:
   push:
     branches: [main]
+    # A version tag publishes a release.
+    tags: ["v[0-9]*"]
   pull_request:
   # Weekly and by hand, the suites of a release run too.
   schedule:
@@ -20,6 +22,19 @@ env:
   CARGO_INCREMENTAL: 0
 
 jobs:
+  version:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v4
+      - run: |
+          version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+            echo "::error::the tag is $GITHUB_REF_NAME, but Cargo.toml has $version: tag this commit as v$version"
+            exit 1
+          fi
+
   unprivileged:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -72,6 +87,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/release-url
       - run: cargo xtask package --arch amd64
       - run: cargo xtask package --arch arm64
       - run: sha256sum -- *.deb *.tar.gz >SHA256SUMS
@@ -109,6 +125,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/rust
+      - uses: ./.github/actions/release-url
       - uses: actions/download-artifact@v4
         with:
           name: packages
@@ -127,3 +144,56 @@ jobs:
         with:
           name: macos-client
           path: target/package/orchctl_*_macos.tar.gz
+
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/rust
+      - uses: mamba-org/setup-micromamba@v2
+      - run: cargo xtask site
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/site
+
+  # Only the next two jobs may write, and they run none of the repository's code.
+  publish:
+    # Without a tag, `version` is skipped, and so is this job.
+    needs: [version, unprivileged, dependencies, test, install, macos, site]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+      - uses: actions/download-artifact@v4
+        with:
+          name: macos-client
+      - run: |
+          sha256sum --check SHA256SUMS
+          sha256sum -- *.deb *.tar.gz >SHA256SUMS
+      - env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          changelog="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md"
+          gh release create "$GITHUB_REF_NAME" --verify-tag --title "orchd ${GITHUB_REF_NAME#v}" \
+            --notes "Read the [changelog]($changelog) before you upgrade." ./*.deb ./*.tar.gz SHA256SUMS
+
+  publish-site:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      pages: write
+      id-token: write
+    concurrency: pages
+    environment:
+      name: github-pages
+      url: ${{ steps.pages.outputs.page_url }}
+    steps:
+      - id: pages
+        uses: actions/deploy-pages@v4
