@@ -34,7 +34,9 @@ pub fn run() -> Result<()> {
     let build = build.arg("--dest-dir").arg(&site).limit(secs(600));
     build.through_ok().context("mdBook cannot build the site")?;
     let check = Cmd::new(lychee).words("--offline --include-fragments --no-progress");
-    let checked = check.arg(&site).limit(secs(600)).through_ok();
+    // Git ignores the site.
+    let check = check.arg("--no-ignore").arg(&site);
+    let checked = check.limit(secs(600)).through_ok();
     checked.context("the site has broken links: correct them in the Markdown files")?;
     println!("{}", site.join("index.html").display());
     Ok(())
