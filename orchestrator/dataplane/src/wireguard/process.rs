@@ -47,8 +47,16 @@ pub(super) async fn start(
     started.map_err(failed())
 }
 
-/// Gives the program its peers.
+/// Gives the program its peers. One failure says little, because both sides also give up when only
+/// this daemon was held up, and replacing the program would interrupt all encrypted traffic.
 pub(super) async fn update(socket: &Path, update: &Update) -> Result<(), Error> {
+    if send(socket, update).await.is_ok() {
+        return Ok(());
+    }
+    send(socket, update).await
+}
+
+async fn send(socket: &Path, update: &Update) -> Result<(), Error> {
     let failed = || Error::io(format!("update orchd-wireguard at {}", socket.display()));
     let connection = UnixStream::connect(socket).await.map_err(failed())?;
     let (output, input) = connection.into_split();
@@ -95,5 +103,32 @@ async fn ask(
             read?;
             serde_json::from_str::<Answer>(&line)?.map_err(io::Error::other)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::UnixListener;
+
+    use super::super::protocol::Peers;
+    use super::*;
+
+    #[tokio::test]
+    async fn update_is_sent_again_if_the_program_has_given_up_on_a_slow_daemon() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("socket");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let program = async {
+            drop(listener.accept().await);
+            let mut connection = BufReader::new(listener.accept().await.unwrap().0);
+            connection.read_line(&mut String::new()).await.unwrap();
+            connection.write_all(b"{\"Ok\":null}\n").await.unwrap();
+        };
+        let peers = Update {
+            mtu: 1400,
+            peers: Peers::new(),
+        };
+        let updated = async { update(&socket, &peers).await.unwrap() };
+        tokio::join!(updated, program);
     }
 }
