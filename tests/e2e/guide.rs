@@ -30,7 +30,7 @@ use reader::Reader;
 
 /// The pages that are tested one after the other, on the same hosts. The first page makes a cluster
 /// of these hosts.
-const PAGES: [&str; 37] = [
+const PAGES: [&str; 38] = [
     "first-cluster.md",
     "installing.md",
     "upgrading.md",
@@ -39,6 +39,7 @@ const PAGES: [&str; 37] = [
     "engine-api.md",
     "command-line.md",
     "compose.md",
+    "compose-reference.md",
     "compose-scripts.md",
     "images.md",
     "shells-and-logs.md",
@@ -77,6 +78,22 @@ const BACKUP: &str = "backup-and-restore.md";
 const MOVING: &str = "moving-from-swarm.md";
 /// This page needs Traefik, so `cargo xtask test proxies` plays it.
 const PRODUCTION: &str = "production.md";
+/// `cargo xtask test proxies` plays these pages too, in a row.
+const TUTORIALS: [&str; 3] = [
+    "tutorial-https.md",
+    "tutorial-cluster.md",
+    "tutorial-branches.md",
+];
+/// These pages only explain, so there is nothing to play.
+const WITHOUT_COMMANDS: [&str; 7] = [
+    "concepts-cluster.md",
+    "concepts-requests.md",
+    "concepts-data.md",
+    "concepts-deployments.md",
+    "concepts-failover.md",
+    "concepts-sleep.md",
+    "swarm-comparison.md",
+];
 /// This page changes the current context, so it has its own cluster.
 pub const BRANCHES: &str = "branches.md";
 /// This page needs PostgreSQL, which the scenario in `compose/data_from.rs` has.
@@ -202,6 +219,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
     let played: BTreeSet<&str> = PAGES
         .into_iter()
         .chain(OF_SCHEDULES)
+        .chain(TUTORIALS)
         .chain([
             LOST_HOSTS,
             BACKUP,
@@ -222,7 +240,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
         let file = file?;
         let name = file.file_name().into_string().unwrap_or_default();
         ensure!(
-            name == "README.md" || played.contains(&*name),
+            name == "README.md" || WITHOUT_COMMANDS.contains(&&*name) || played.contains(&*name),
             "{name} is not tested"
         );
         sentences += &fs::read_to_string(file.path())?.replace('\n', " ");
@@ -240,6 +258,15 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
     // In the lab, the image `redis:7` has the program `ping`. The public image does not, so no page
     // may use it there.
     ensure!(!typed.contains("redis:7 ping"), "redis:7 has no ping");
+    Ok(())
+}
+
+#[test]
+fn guide_pages_that_no_scenario_plays_have_no_commands() -> Result<()> {
+    for name in WITHOUT_COMMANDS {
+        let steps = Page::read(name)?.steps;
+        ensure!(steps.is_empty(), "{name} has commands that nothing runs");
+    }
     Ok(())
 }
 

@@ -5,11 +5,13 @@ mod certificates;
 mod changes;
 mod client;
 mod deployments;
+mod laptop;
 mod middlewares;
 mod production;
 mod reboot;
 mod routes;
 mod safety;
+mod tutorials;
 
 use std::time::Duration;
 

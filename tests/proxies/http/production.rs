@@ -1,14 +1,14 @@
-//! The guide's first page, from a laptop. Pebble stands in for Let's Encrypt, SFTP on a fourth
-//! server for S3, and a small web server for the receivers.
+//! The ten commands of production.md, from a laptop.
 
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab::https::{self, Pebble};
-use orch_lab::lab::{self, CLIENT, Kind, Lab, Nat, Options, host, power, proxies, servers};
+use orch_lab::lab::{self, CLIENT, Nat, Options, host, power, servers};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
+use super::laptop::{in_lab_terms, new_servers, on_servers, write_files};
 use super::{MONTH, OK, responds_at};
 use crate::capture::{Capture, SECRET};
 use crate::page::{Page, Step};
@@ -29,12 +29,7 @@ const CI_JOB: &str = "orchctl context import ci ci.context
 
 #[test]
 fn ten_commands_lead_to_a_project_that_outlives_a_server() -> Result<()> {
-    let options = Options {
-        kind: Kind::Full,
-        engines_only: true,
-        ..Options::daemons(4)
-    };
-    on_servers(options, |stage| play(stage, &lab::address(FLOATING)))
+    on_servers(new_servers(), |stage| play(stage, &lab::address(FLOATING)))
 }
 
 #[test]
@@ -46,20 +41,6 @@ fn ten_commands_keep_requests_secret_on_rented_servers_behind_nat_and_far_apart(
         servers::empty(stage.host(2)?)?;
         play(stage, &stage.host(1)?.address())
     })
-}
-
-fn on_servers(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<()> {
-    let lab = Lab::up(options)?;
-    lab.on_all(|host| proxies::TRAEFIK.import_into(host))?;
-    servers::set_up_laptop(lab.hosts())?;
-    lab.on_all(servers::share_key)?;
-    let stage = Stage::new(lab.hosts());
-    let install = stage.host(4)?.cmd("install")?;
-    install
-        .args(["-d", "-o", servers::login(), "/backups"])
-        .ok()?;
-    let played = play(&stage);
-    played.and(lab.down())
 }
 
 /// `entry` is the address in the site's DNS record. The page's floating IP is skipped, unless it is
@@ -84,9 +65,7 @@ fn play(stage: &Stage, entry: &str) -> Result<()> {
         .args(["-e", RECEIVER])
         .arg(&messages);
     let _receiver = receiver.arg(lab::client_address()).background()?;
-    for (name, text) in &page.files {
-        fs::write(servers::home().join(name), in_lab_terms(text, &pebble))?;
-    }
+    write_files(&page, &pebble)?;
     let serves = || responds_at(stage, entry, URL, &[OK]);
 
     type_in(stage, setup, &pebble)?;
@@ -156,17 +135,4 @@ fn type_in(stage: &Stage, steps: &[Step], pebble: &Pebble) -> Result<()> {
         ensure!(!printed.contains("Warning: context"), "{printed}");
     }
     Ok(())
-}
-
-/// Replaces the page's login, and its services on the Internet.
-fn in_lab_terms(text: &str, pebble: &Pebble) -> String {
-    let receiver = format!("http://{}:8099", lab::client_address());
-    text.replace("--acme-email ops@example.com", &pebble.flags())
-        .replace(
-            "s3:https://s3.example.com",
-            &format!("sftp:root@{}:", lab::address(4)),
-        )
-        .replace("root@", &format!("{}@", servers::login()))
-        .replace("https://ntfy.sh", &receiver)
-        .replace("https://hc-ping.com", &receiver)
 }
