@@ -16,7 +16,7 @@ use orch_core::consensus::{Entry, LogError, LogStore, Restored, Snapshot};
 use orchd_trust::seal::Seal;
 use redb::{
     Builder, Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable,
-    TableDefinition, WriteTransaction,
+    TableDefinition, TableError, WriteTransaction,
 };
 use serde::de::DeserializeOwned;
 
@@ -36,6 +36,9 @@ const HARD_STATE: &str = "hard-state";
 const COMPACTED: &str = "compacted";
 /// Raft id of the member that the log belongs to.
 const MEMBER: &str = "member";
+/// Replaces [`MEMBER`] while the journal may have entries that the database lacks. Releases before
+/// 0.6 then refuse the log, instead of voting and leading without those entries.
+const JOURNALED_MEMBER: &str = "journaled-member";
 
 const DATABASE: &str = "log.redb";
 
@@ -59,6 +62,18 @@ pub struct Log {
     journal: Arc<Mutex<Journal>>,
     seal: Seal,
     ends: Arc<Mutex<Option<Ends>>>,
+    /// Tells exactly one clone that it is the last. `None` only while this one is dropped.
+    clones: Option<Arc<()>>,
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        if self.clones.take().and_then(Arc::into_inner).is_some()
+            && let Err(error) = self.end_journaling()
+        {
+            tracing::warn!(%error, "cannot close the Raft log; the next start recovers it");
+        }
+    }
 }
 
 /// What a compaction keeps besides the newest snapshot.
@@ -88,6 +103,7 @@ impl Log {
             journal: Arc::new(Mutex::new(journal)),
             seal: seal.clone(),
             ends: Arc::default(),
+            clones: Some(Arc::default()),
         }
     }
 
@@ -122,6 +138,7 @@ impl Log {
             meta.insert(HARD_STATE, encode(&hard_state)?.as_slice())?;
             meta.insert(COMPACTED, encode(&snapshot.position)?.as_slice())?;
             meta.insert(MEMBER, encode(&id)?.as_slice())?;
+            meta.remove(JOURNALED_MEMBER)?;
             self.put_snapshot(tx, snapshot)
         })?;
         *self.known_ends() = None;
@@ -138,7 +155,10 @@ impl Log {
 
     /// Raft id of the member that the log belongs to.
     pub fn member(&self) -> Result<u64, LogFileError> {
-        self.read(|tx| meta(tx, MEMBER))
+        self.read(|tx| match has_meta(tx, JOURNALED_MEMBER)? {
+            true => meta(tx, JOURNALED_MEMBER),
+            false => meta(tx, MEMBER),
+        })
     }
 
     /// Adds `snapshot`, and drops what is before it and not `kept`. Other writes can come in
@@ -418,6 +438,13 @@ fn meta<T: DeserializeOwned>(tx: &ReadTransaction, name: &'static str) -> Result
         .get(name)?
         .ok_or(LogFileError::Missing("a record is missing"))?;
     decode(value.value())
+}
+
+fn has_meta(tx: &ReadTransaction, name: &str) -> Result<bool, LogFileError> {
+    match tx.open_table(META) {
+        Err(TableError::TableDoesNotExist(_)) => Ok(false),
+        table => Ok(table?.get(name)?.is_some()),
+    }
 }
 
 fn entry_context(index: u64) -> Vec<u8> {

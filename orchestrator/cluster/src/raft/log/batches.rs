@@ -10,7 +10,10 @@ use redb::{Durability, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::journal::{self, Journal};
-use super::{COMPACTED, ENTRIES, HARD_STATE, Log, MEMBER, META, SNAPSHOTS, entry_context, meta};
+use super::{
+    COMPACTED, ENTRIES, HARD_STATE, JOURNALED_MEMBER, Log, MEMBER, META, SNAPSHOTS, entry_context,
+    has_meta, meta,
+};
 use crate::raft::LogFileError;
 use crate::raft::record::{EntryRecord, HardStateRecord, Position, SnapshotRecord, decode, encode};
 
@@ -72,11 +75,12 @@ impl Log {
         Ok(())
     }
 
-    /// Makes a batch durable, usually by writing one block. After a crash, releases before 0.6 do
-    /// not find it.
+    /// Makes a batch durable, usually by writing one block. After a crash, releases before 0.6
+    /// cannot open the log.
     pub fn persist_with_journal(&self, batch: &Batch) -> Result<(), LogFileError> {
         let base = self.base()?;
         if let Some(record) = base.record_of(batch) {
+            self.rename_record(MEMBER, JOURNALED_MEMBER)?;
             let sealed = self.seal(&base.context(), &encode(&record)?)?;
             if self.journal().append(&sealed)? {
                 return self.commit(batch, Durability::None);
@@ -102,15 +106,35 @@ impl Log {
         Ok(())
     }
 
+    /// Syncs the database, which every release can then open.
+    pub(super) fn end_journaling(&self) -> Result<(), LogFileError> {
+        self.rename_record(JOURNALED_MEMBER, MEMBER)
+    }
+
+    /// Renames a record of [`META`] durably, if it exists.
+    fn rename_record(&self, from: &str, to: &str) -> Result<(), LogFileError> {
+        if !self.read(|tx| has_meta(tx, from))? {
+            return Ok(());
+        }
+        self.write(|tx| {
+            let mut table = tx.open_table(META)?;
+            let value = table.remove(from)?.map(|value| value.value().to_vec());
+            if let Some(value) = value {
+                table.insert(to, value.as_slice())?;
+            }
+            Ok(())
+        })
+    }
+
     fn journal(&self) -> MutexGuard<'_, Journal> {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn base(&self) -> Result<Base, LogFileError> {
-        let last = self.ends()?.last;
+        let (member, last) = (self.member()?, self.ends()?.last);
         self.read(|tx| {
             Ok(Base {
-                member: meta(tx, MEMBER)?,
+                member,
                 last,
                 hard_state: meta(tx, HARD_STATE)?,
             })

@@ -363,3 +363,28 @@ fn closed_log_is_complete_without_its_journal_and_can_shrink_before() {
     let files = files.restart(&mut StdRng::seed_from_u64(1));
     assert!(Held::of(&files.open(&seal)) == held);
 }
+
+#[test]
+fn earlier_releases_cannot_open_a_log_whose_journal_may_be_ahead() {
+    let dir = tempfile::tempdir().unwrap();
+    let seal = orchd_trust::fixtures::seal(dir.path());
+    let mut dice = StdRng::seed_from_u64(1);
+    // All of them read this record before they start Raft.
+    let opens_for_them = |files: &Files| {
+        let database = builder().create_with_backend(files.database.clone());
+        let database = database.unwrap();
+        meta::<u64>(&database.begin_read().unwrap(), MEMBER).is_ok()
+    };
+    let (files, log) = Files::found(&seal);
+    let mut held = Held::of(&log);
+    for _ in 0..10 {
+        let batch = held.next_batch(&mut dice);
+        log.persist_with_journal(&batch).unwrap();
+        held = held.with(&batch);
+    }
+    drop(log.clone());
+    let files = files.restart(&mut dice);
+    assert!(!opens_for_them(&files));
+    assert!(Held::of(&files.open(&seal)) == held);
+    assert!(opens_for_them(&files), "the log was closed");
+}
