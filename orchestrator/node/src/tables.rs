@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use orch_core::usage::{Fill, FullTable};
 use orch_dataplane::{Allocation, Check, DataPlane, TableFill, TableSizes, allocation};
 use orch_units::decimal_size;
@@ -45,6 +45,31 @@ pub(crate) fn sizes(options: &Options, memory: Option<u64>) -> TableSizes {
     sizes
 }
 
+/// Fails if the tables would take most of the node's `memory`. The kernel would find that out only
+/// after it has pressed everything else out of it, at each attempt.
+pub(crate) async fn ensure_fit(sizes: TableSizes, memory: Option<u64>) -> anyhow::Result<()> {
+    const MOST_PERCENT: u64 = 75;
+    let named = [sizes.flows, sizes.opening, sizes.affinity, sizes.fragments];
+    let Some(memory) = memory else {
+        return Ok(());
+    };
+    // Other sizes are small, and computing them would delay each start.
+    if named.iter().all(Option::is_none) {
+        return Ok(());
+    }
+    let allocation = spawn_blocking(move || allocation(&sizes)).await??;
+    if allocation.bytes > memory / 100 * MOST_PERCENT {
+        bail!(
+            "the BPF tables would take {}, but the node has {} of memory: restart orchd with a \
+             smaller --flow-table-size, --opening-table-size, --affinity-table-size or \
+             --fragment-table-size",
+            describe(&allocation),
+            decimal_size(memory)
+        );
+    }
+    Ok(())
+}
+
 /// The tables that are nearly full.
 pub(crate) async fn nearly_full(plane: &NetPlane) -> anyhow::Result<Vec<FullTable>> {
     let look =
@@ -75,7 +100,19 @@ fn as_full(table: &TableFill, sizes: &TableSizes) -> Option<FullTable> {
 }
 
 /// The check for `doctor`: the sizes of the tables, or without a `plane` those that they will get.
-pub(crate) async fn check(sizes: TableSizes, plane: Option<&NetPlane>) -> Check {
+pub(crate) async fn check(
+    options: &Options,
+    memory: Option<u64>,
+    plane: Option<&NetPlane>,
+) -> Check {
+    let sizes = sizes(options, memory);
+    if let Err(error) = ensure_fit(sizes, memory).await {
+        return Check::new(
+            "BPF tables",
+            Err("too large".to_owned()),
+            &error.to_string(),
+        );
+    }
     let check = |found, fix: &str| Check::new("BPF tables", found, fix).at_most_warning();
     let read = async {
         let (sizes, full) = match plane {
@@ -145,6 +182,17 @@ mod tests {
         }
         let flags = ["--size-tables-for", "2g"];
         assert_eq!(start(state.path(), true, &flags), Some(2 * GIB));
+    }
+
+    #[tokio::test]
+    async fn table_that_does_not_fit_into_the_memory_fails_the_check() {
+        let state = tempfile::tempdir().unwrap();
+        let daemon = ["orchd", "--state-dir", state.path().to_str().unwrap()];
+        let flags = ["--flow-table-size", "6000000"];
+        let options = Options::parse_from([&daemon[..], &flags].concat());
+        let small = check(&options, Some(GIB), None).await;
+        assert!(small.fix.contains("smaller --flow-table-size"), "{small:?}");
+        assert_eq!(check(&options, Some(4 * GIB), None).await.fix, "");
     }
 
     #[test]

@@ -100,6 +100,17 @@ fn copy<K: Pod, V: Pod>(
         .filter_map(Result::ok)
         .collect();
     entries.sort_by_key(|(_, value)| order(value));
+    let info = MapInfo::from_pin(to.join(map)).map_err(Error::map("read pinned", map))?;
+    let (used, capacity) = (entries.len(), info.max_entries() as usize);
+    if used > capacity {
+        tracing::warn!(
+            table = map,
+            used,
+            capacity,
+            "the new table is too small for all entries, so the connections that were idle longest \
+             may break"
+        );
+    }
     let mut copied = 0;
     for (key, value) in entries {
         match target.insert(key, value, u64::from(BPF_NOEXIST)) {

@@ -228,12 +228,15 @@ async fn open_data_plane(context: &AgentContext, loops: &mut Loops) -> anyhow::R
     let file = KeyFile::new(&folder(options), context.seal.clone());
     let keys = file.load();
     let keys = keys.unwrap_or_else(|| Keys::fresh(credentials.borrow().certificate()));
+    let memory = usage::node_memory();
+    let table_sizes = crate::tables::sizes(options, memory);
+    crate::tables::ensure_fit(table_sizes, memory).await?;
     let config = Config {
         node_address: context.node_address,
         vxlan_port: context.data_path_port,
         bpf_dir: options.bpf_dir.clone(),
         run_dir: options.run_dir.clone(),
-        table_sizes: crate::tables::sizes(options, usage::node_memory()),
+        table_sizes,
         encryption: encryption_config(options, keys.own),
     };
     let opened = NetPlane::open(config).await;

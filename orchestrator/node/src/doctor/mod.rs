@@ -17,9 +17,12 @@ use crate::netplane::{NetPlane, NetPlaneError};
 use crate::options::Options;
 use crate::{tables, usage};
 
+const FULL_TABLE: &str = "the connection table is full: see its users with `orchctl net services`, \
+                          or restart orchd with a larger --flow-table-size";
+
 /// Shows the sizes of the BPF tables, and warns of those that are nearly full.
 pub async fn table_sizes(options: &Options, plane: Option<&NetPlane>) -> Check {
-    tables::check(tables::sizes(options, usage::node_memory()), plane).await
+    tables::check(options, usage::node_memory(), plane).await
 }
 
 /// Tests every path of a cluster member, except those to the other hosts.
@@ -68,7 +71,13 @@ async fn try_paths(
     );
     let after = plane.look(|plane| plane.drops()).await?;
     let dropped = dropped(&before, &after);
-    let checks = [own, outside, published, out];
+    let mut checks = [own, outside, published, out];
+    // Then the usual advice, which is about firewalls, would mislead.
+    if after.get(&DropReason::FlowTableFull) > before.get(&DropReason::FlowTableFull) {
+        for check in checks.iter_mut().filter(|check| !check.fix.is_empty()) {
+            FULL_TABLE.clone_into(&mut check.fix);
+        }
+    }
     Ok(checks.map(|check| with_drops(check, &dropped)).into())
 }
 
