@@ -16,6 +16,7 @@ use orch_lab::sleep::get;
 use orch_lab::story::cluster::{Cluster, Task};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::wait::{self, secs};
+use xtask_base::workspace::Build;
 
 use crate::faults::Fault;
 use crate::group;
@@ -35,6 +36,8 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 fn thirty_two_nodes_serve_through_an_update_a_lost_leader_and_eight_lost_nodes() -> Result<()> {
     let count = env::var("ORCH_NODES").map_or(Ok(HOSTS), |count| count.parse())?;
     ensure!(count >= 8, "ORCH_NODES must be at least 8");
+    // Idle debug builds of this many daemons would fill a CPU.
+    Build::Release.choose();
     let options = Options {
         engines_only: true,
         ..Options::daemons(count)
@@ -78,6 +81,7 @@ impl Scene<'_> {
     fn join(&self) -> Result<()> {
         crowd::pin_neighbours(self.hosts)?;
         crowd::grow(self.hosts, 0, &[TICK])?;
+        crowd::prefer_daemons(self.hosts)?;
         group::await_managers(self.stage, self.hosts[0], &self.hosts[..3])
     }
 

@@ -131,6 +131,9 @@ fn download_for(suite: Suite, names: &[String]) -> Result<()> {
         lab::volumes::minio()?;
         xtask_base::restic::bring()?;
     }
+    if has("heavy::many_nodes::") {
+        workspace::release_build().through_ok()?;
+    }
     if has("heavy::patroni") {
         lab::projects::PATRONI_BASE.prepare()?;
     }

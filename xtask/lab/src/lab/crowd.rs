@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, Result};
 use xtask_base::cmd::Cmd;
 
-use super::host::Host;
+use super::host::{Daemon, Host};
 use super::layout::netns;
 use super::links::UPLINK;
 use super::{cluster, daemons, on_all};
@@ -37,6 +37,18 @@ pub fn grow(hosts: &[Host], members: usize, options: &[&str]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Lets orchd run before the engines, and the managers before the workers. A real daemon competes
+/// with one engine and not with dozens, and a leader that is starved keeps stale backends.
+pub fn prefer_daemons(hosts: &[Host]) -> Result<()> {
+    hosts.iter().enumerate().try_for_each(|(index, &host)| {
+        let pid = host.pid(Daemon::Orchd).context("orchd has ended")?;
+        let nice = if index < 3 { -19 } else { -10 };
+        // A thread may end meanwhile, so only the first one must succeed.
+        let script = format!("renice {nice} $(ls /proc/{pid}/task); renice {nice} {pid}");
+        host.cmd("sh")?.args(["-c", &script]).ok().map(drop)
+    })
 }
 
 /// Gives each host a permanent ARP entry for each other one. All network namespaces share one limit
