@@ -23,7 +23,8 @@ use crate::provision::Deb;
 const CHECKSUMS: &str = "SHA256SUMS";
 /// Limits in bytes, which end an endless response.
 const LARGEST_CHECKSUMS: u64 = 1 << 20;
-const LARGEST_PACKAGE: u64 = 256 << 20;
+/// A package of debug builds must fit too.
+const LARGEST_PACKAGE: u64 = 512 << 20;
 /// `--disable` must come first. It ignores `.curlrc`, which could turn off the certificate check
 /// or add headers to the output.
 const CURL_OPTIONS: &str = "--disable --silent --show-error --fail --globoff --location \
