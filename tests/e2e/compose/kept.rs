@@ -16,6 +16,7 @@ fn data_outlasts_other_checkouts_edits_and_down() -> Result<()> {
             "deployer",
             "apart",
             "anonymous",
+            "habit",
             "proxy",
             "tool",
         ]

@@ -9,4 +9,5 @@ pub mod hijack;
 pub mod port_filter;
 pub mod proxy;
 pub mod registry;
+pub mod second_writer;
 pub mod upstream;

@@ -18,8 +18,8 @@ use crate::engine::engine_networks::{
     EngineNetworks, STARTING, engine_network_path, reach_engine, until_engine_has,
 };
 use crate::engine::port_filter::PortFilter;
-use crate::engine::proxy;
 use crate::engine::upstream::Upstream;
+use crate::engine::{proxy, second_writer};
 use crate::error::ApiError;
 use crate::handlers::known_networks::Known;
 use crate::wire::extract::{self, Params};
@@ -43,6 +43,7 @@ pub async fn create(State(api): State<Api>, request: Request<Body>) -> Result<Re
         let request = Request::from_parts(head, Body::from(bytes));
         return proxy::forward(&api.upstream, request).await;
     };
+    second_writer::refuse(&api.upstream, &asked).await?;
     let known = Known::of(&api);
     let mut body = asked.clone();
     let meant = meant_networks(&api, &known, &body).await;

@@ -98,6 +98,17 @@ anonymous() {
     engine volume ls >out; not_said "$adopted"
 }
 
+habit() {
+    here="deploy: {placement: {constraints: [node.hostname==n1]}}"
+    services "a: {$IDLE, network_mode: none, volumes: [data:/d], $here}"
+    echo 'volumes: {data: {}}' >>compose.yaml
+    compose up -d
+    if docker compose up -d >out 2>&1; then echo "not refused"; exit 1; fi
+    said "already runs project habit on the volume habit_data"
+    docker compose run --rm a true
+    compose down -v
+}
+
 proxy() {
     services "p: {image: traefik, volumes: [/var/run/docker.sock:/var/run/docker.sock]}," \
         "a: {$IDLE, expose: [81], labels: [traefik.enable=true]}," \
