@@ -248,6 +248,7 @@ impl From<BackupError> for ApiError {
             | BackupError::Newer(_)
             | BackupError::Damaged
             | BackupError::WrongKey => StatusCode::BAD_REQUEST,
+            BackupError::Empty => StatusCode::SERVICE_UNAVAILABLE,
             BackupError::Unwritten(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())

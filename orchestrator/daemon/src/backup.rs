@@ -46,12 +46,26 @@ pub enum BackupError {
     /// The file is whole, but sealed with another key.
     #[error("this key does not decrypt this backup: use the one that was printed when it was made")]
     WrongKey,
+    /// The manager is starting, or cannot read its log.
+    #[error(
+        "this manager has not loaded the swarm's state, so it has nothing to back up: use another \
+         manager, or see \"orchctl info\""
+    )]
+    Empty,
     /// The backup cannot be encoded or sealed.
     #[error("the backup cannot be written: {0}")]
     Unwritten(String),
 }
 
 impl Backup {
+    /// Fails for a state without a cluster, whose useless file could replace a good one.
+    pub fn take(state: State, taken_at: Timestamp) -> Result<Self, BackupError> {
+        if state.cluster().is_none() {
+            return Err(BackupError::Empty);
+        }
+        Ok(Self { taken_at, state })
+    }
+
     /// Makes the file, which only `key` opens.
     pub fn seal(&self, key: &UnlockKey) -> Result<Vec<u8>, BackupError> {
         let unwritten = |e: String| BackupError::Unwritten(e);
@@ -98,6 +112,12 @@ mod tests {
             taken_at: Timestamp::from_nanos(7),
             state: State::default(),
         }
+    }
+
+    #[test]
+    fn state_without_a_cluster_is_not_backed_up() {
+        let taken = Backup::take(State::default(), Timestamp::from_nanos(7));
+        assert!(matches!(taken, Err(BackupError::Empty)));
     }
 
     #[test]

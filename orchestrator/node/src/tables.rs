@@ -60,9 +60,9 @@ pub(crate) async fn ensure_fit(sizes: TableSizes, memory: Option<u64>) -> anyhow
     let allocation = spawn_blocking(move || allocation(&sizes)).await??;
     if allocation.bytes > memory / 100 * MOST_PERCENT {
         bail!(
-            "the BPF tables would take {}, but the node has {} of memory: restart orchd with a \
-             smaller --flow-table-size, --opening-table-size, --affinity-table-size or \
-             --fragment-table-size",
+            "the BPF tables would take {}, which is over {MOST_PERCENT} % of the node's {} of \
+             memory: restart orchd with a smaller --flow-table-size, --opening-table-size, \
+             --affinity-table-size or --fragment-table-size",
             describe(&allocation),
             decimal_size(memory)
         );

@@ -53,10 +53,7 @@ struct SnapshotBody {
 /// `POST /orch/swarm/backup`: answers the file in base 64 and the key that opens it. orchd keeps no
 /// copy of the key.
 pub async fn make(State(api): State<Api>) -> Result<Json<orch::Backup>, ApiError> {
-    let backup = Backup {
-        taken_at: manager::now(),
-        state: api.manager()?.state(),
-    };
+    let backup = Backup::take(api.manager()?.state(), manager::now())?;
     let key = UnlockKey::random();
     let file = backup.seal(&key)?;
     Ok(Json(orch::Backup {

@@ -131,10 +131,7 @@ fn locked_manager_waits_for_its_key() {
 #[test]
 fn backup_is_restored_only_when_no_manager_is_left() {
     let (mut lost, mut host) = (TestHost::founder(), TestHost::new());
-    let backup = Backup {
-        taken_at: Timestamp::from_nanos(7),
-        state: lost.state(),
-    };
+    let backup = Backup::take(lost.state(), Timestamp::from_nanos(7)).unwrap();
     let request = RestoreRequest {
         addresses: host.init_request().addresses,
         backup,
