@@ -51,11 +51,15 @@ pub(super) fn of_stack(state: &State, stack: &str, now: Timestamp) -> Option<Pro
         .history(stack)
         .find_map(|entry| Some((entry, entry.origin.rollback_to?)))?;
     let began = entry.meta.created_at;
-    let detail = format!(
+    let mut detail = format!(
         "{} has returned it to deployment {target} ({})",
         entry.origin.user,
         entry.outcome.word()
     );
+    let latest = state.history(stack).next()?.key.number;
+    if latest != entry.key.number {
+        detail = format!("{detail}. Its latest deployment is {latest}");
+    }
     let problem = Problem::new(Kind::StackRolledBack, stack, detail);
     (now.since(began) < ROLLBACK_NOTICE).then(|| problem.in_stack(Some(stack)).caused_at(began))
 }

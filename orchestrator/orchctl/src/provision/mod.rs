@@ -413,8 +413,9 @@ pub fn next_steps(before: &Cluster, after: &Cluster) -> Vec<String> {
     }
     if after.managers().count() > before.managers().count() {
         advice.push(
-            "A token's context, such as that of CI, has only the earlier managers. To add the new \
-             ones, run `orchctl token context NAME FILE`, and give the file to its client."
+            "If you have tokens, such as one for CI, their contexts have only the earlier \
+             managers. To add the new ones, run `orchctl token context NAME FILE`, and give the \
+             file to its client."
                 .to_owned(),
         );
     }

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use super::pattern::{is_only_matched, is_used};
 use super::verdict::{
-    Verdict, all, needs_edit, needs_grant, needs_operator, refuse, refuse_if, refuse_setting,
+    Verdict, all, forbidden, needs_edit, needs_grant, needs_operator, refuse, refuse_if,
+    refuse_setting,
 };
 use crate::control::network::encrypts_by_default;
 use crate::control::{ControlError, MissingRight};
@@ -68,10 +69,14 @@ impl<'a> Deployer<'a> {
                 } else {
                     ""
                 };
-                let what = format!(
-                    "use {own} as the name of the stack or project (compose -p){note}. The name \
-                     {name}"
-                );
+                let edit =
+                    format!("use {own} as the name of the stack or project (compose -p){note}");
+                // A token for branches must not be told to ask for their source.
+                if self.grants.data_sources.contains(name) {
+                    let reason = format!("{edit}. This token may only copy the data of {name}");
+                    return Err(forbidden(field, reason));
+                }
+                let what = format!("{edit}. The name {name}");
                 Err(needs_grant(field, &what, &format!("--stack {name}")))
             }
             None => {

@@ -239,6 +239,8 @@ fn rollback_of_a_stack_is_listed_for_ten_minutes_even_after_another_deployment()
         bench.change(|tx| tx.put(entry));
         assert_eq!(kinds(&bench) == [Kind::StackRolledBack], number > 1);
     }
+    let detail = &found(&bench)[0].detail;
+    assert!(detail.ends_with("Its latest deployment is 3"), "{detail}");
     bench.advance(Duration::from_mins(10));
     assert_eq!(kinds(&bench), []);
 }

@@ -344,6 +344,21 @@ fn deployer_needs_the_grant_for_a_project_and_for_one_volume() {
 }
 
 #[test]
+fn deployer_is_not_told_to_ask_for_the_stack_that_it_may_copy() {
+    let mut world = with_staging(&[]);
+    world.actor.rights = Rights {
+        stacks: ["other".to_owned()].into(),
+        ..Rights::of(Role::Deployer)
+    };
+    let refusal = |world: &mut World| branch_db(world, from("staging")).unwrap_err();
+    assert!(refusal(&mut world).contains("--stack shop"));
+    let grants = &mut world.actor.rights.grants;
+    grants.data_sources.insert(SHOP.to_owned());
+    let refusal = refusal(&mut world);
+    assert!(refusal.contains("compose -p") && !refusal.contains("--stack"));
+}
+
+#[test]
 fn drill_restores_a_group_from_one_backup_and_never_passes_on_earlier_data() {
     let mut world = with_staging(&[("orch.volumes.backup.to", "offsite")]);
     let drill = || BranchRequest {

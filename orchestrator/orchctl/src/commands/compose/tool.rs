@@ -53,9 +53,13 @@ fn find_program() -> Result<&'static [&'static str]> {
             None => {}
         }
     }
+    let mut advice = INSTALL.to_owned();
+    if environment("DOCKER_CONFIG").is_some() {
+        advice.push_str(". DOCKER_CONFIG is set, so Docker ignores the plugins in ~/.docker");
+    }
     bail!(
         "orchctl compose needs Docker Compose 2.18 or newer to read the project, but {found}: \
-         {INSTALL}"
+         {advice}"
     )
 }
 

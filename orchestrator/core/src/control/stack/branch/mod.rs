@@ -50,7 +50,8 @@ pub(super) fn apply(
     for service in input.services.values_mut() {
         for host in adapt_to_branch(tx, &mut service.spec)? {
             branching.notices.push(format!(
-                "{} does not serve {host}, because a copy takes over no route of {}",
+                "{} does not serve {host}, because a copy takes over no route of {}. To reach the \
+                 copy, give it another host name",
                 service.spec.name, source.stack
             ));
         }
