@@ -309,7 +309,7 @@ fn pruned_deployment_is_refused_before_anything_begins() {
         shop.deploy(shop.version(tag));
     }
     let refusal = shop.begin_restore("safe", true).unwrap_err();
-    assert!(refusal.contains("images and files are kept"), "{refusal}");
+    assert!(refusal.contains("deployment 1 are gone"), "{refusal}");
     assert_eq!(shop.world.bench.state.operations().count(), 0);
 }
 
