@@ -16,9 +16,11 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Volumes, sandbox};
-use crate::engine::Engine;
+use crate::engine::{Engine, EngineError};
 use crate::options::Options;
 
+const PAUSE_ATTEMPTS: usize = 20;
+const PAUSE_RETRY_DELAY: Duration = Duration::from_millis(100);
 const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
 const THAW_ATTEMPTS: usize = 300;
 /// How long the engine may take to notice that a container has exited.
@@ -63,9 +65,10 @@ impl Users {
 /// When a container cannot be paused. The others are thawed then.
 pub async fn freeze(options: &Options, containers: &[String], limit: Duration) -> Result<()> {
     let engine = Engine::new(&options.engine_socket);
+    let deadline = Instant::now() + limit;
     let holding = async {
         for id in containers {
-            engine.pause_container(id).await?;
+            pause(&engine, id, deadline).await?;
         }
         writeln!(std::io::stdout(), "paused")?;
         // A thread of the runtime would keep the process from ending.
@@ -77,6 +80,20 @@ pub async fn freeze(options: &Options, containers: &[String], limit: Duration) -
     let held = holding.await;
     thaw(&engine, containers).await;
     held
+}
+
+/// Pauses a container, and tries again if the engine refuses. runc gives up on a process that waits
+/// for the disk, as a busy database does: after about a second with cgroup v1, and ten with v2.
+async fn pause(engine: &Engine, id: &str, deadline: Instant) -> Result<(), EngineError> {
+    for _ in 1..PAUSE_ATTEMPTS {
+        match engine.pause_container(id).await {
+            Err(EngineError::Refused(_)) if Instant::now() < deadline => {
+                tokio::time::sleep(PAUSE_RETRY_DELAY).await;
+            }
+            result => return result,
+        }
+    }
+    engine.pause_container(id).await
 }
 
 async fn thaw(engine: &Engine, containers: &[String]) {
@@ -231,5 +248,71 @@ impl Volumes {
     /// In memory, like the state of the freezer.
     fn frozen_directory(&self) -> PathBuf {
         self.options.run_dir.join("frozen")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::http::{StatusCode, Uri};
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(600);
+    const REFUSED: StatusCode = StatusCode::INTERNAL_SERVER_ERROR;
+
+    #[derive(Debug, PartialEq, Eq)]
+    enum Outcome {
+        PausedAtAttempt(usize),
+        FailedAtAttempt(usize),
+    }
+
+    /// Pauses a container at an engine that answers the first `failures` attempts with `status`.
+    async fn pause_after(failures: usize, status: StatusCode, limit: Duration) -> Outcome {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("docker.sock");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let attempts = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&attempts);
+        let answer = async move |uri: Uri| {
+            let is_pause = uri.path().ends_with("/pause");
+            if is_pause && counter.fetch_add(1, Ordering::SeqCst) < failures {
+                return (status, Json(json!({ "message": "unable to freeze" })));
+            }
+            (StatusCode::OK, Json(json!({ "ApiVersion": "1.53" })))
+        };
+        let app = Router::new().fallback(answer);
+        let serving = tokio::spawn(async move { axum::serve(listener, app).await });
+        let result = pause(&Engine::new(&socket), "db", Instant::now() + limit).await;
+        serving.abort();
+        let attempts = attempts.load(Ordering::SeqCst);
+        match result {
+            Ok(()) => Outcome::PausedAtAttempt(attempts),
+            Err(_) => Outcome::FailedAtAttempt(attempts),
+        }
+    }
+
+    #[tokio::test]
+    async fn container_that_waits_for_the_disk_is_paused_by_a_later_attempt() {
+        let outcome = pause_after(2, REFUSED, LIMIT).await;
+        assert_eq!(outcome, Outcome::PausedAtAttempt(3));
+    }
+
+    #[tokio::test]
+    async fn attempts_are_limited_in_number_and_time() {
+        let outcome = pause_after(usize::MAX, REFUSED, LIMIT).await;
+        assert_eq!(outcome, Outcome::FailedAtAttempt(PAUSE_ATTEMPTS));
+        let outcome = pause_after(usize::MAX, REFUSED, Duration::ZERO).await;
+        assert_eq!(outcome, Outcome::FailedAtAttempt(1));
+    }
+
+    #[tokio::test]
+    async fn container_that_has_exited_gets_no_second_attempt() {
+        let outcome = pause_after(1, StatusCode::CONFLICT, LIMIT).await;
+        assert_eq!(outcome, Outcome::FailedAtAttempt(1));
     }
 }
