@@ -1,6 +1,6 @@
 //! Bad versions of a Compose project under steady requests, and the way back.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result};
@@ -33,6 +33,8 @@ const BAD_VERSIONS: [BadVersion; 8] = [
     BadVersion { name: "memory", variables: "", error: "early termination" },
 ];
 const REPLICAS: [u8; 2] = [1, 3];
+/// A receiver gets five messages with warnings in this time. Later warnings wait for its end.
+const RATE_WINDOW: Duration = Duration::from_mins(10);
 
 #[test]
 fn bad_versions_take_no_site_down_even_after_a_reboot() -> Result<()> {
@@ -57,15 +59,12 @@ fn bad_versions_take_no_site_down_even_after_a_reboot() -> Result<()> {
                 both.map(|deployment| deployment.join().ok().context("it panicked")?)
             }));
         }
-        for site in sites() {
-            let told = || {
-                contains(
-                    &fs::read_to_string(&messages)?,
-                    &[&format!("{}_web", site.name)],
-                )
-            };
-            results.push(wait::until("a message", 3 * SOON, told));
-        }
+        let all_reported = || {
+            let text = fs::read_to_string(&messages)?;
+            sites().try_for_each(|site| contains(&text, &[&format!("{}_web", site.name)]))
+        };
+        let limit = RATE_WINDOW + SOON;
+        results.push(wait::until("a message for each site", limit, all_reported));
         for host in stage.cluster.hosts() {
             power::reboot(*host)?;
         }
