@@ -74,7 +74,7 @@ pub async fn freeze(options: &Options, containers: &[String], limit: Duration) -
         // A thread of the runtime would keep the process from ending.
         let (sender, ended) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || sender.send(std::io::stdin().lines().count()));
-        drop(tokio::time::timeout(limit, ended).await);
+        drop(timeout_at(deadline, ended).await);
         Ok(())
     };
     let held = holding.await;
@@ -83,7 +83,7 @@ pub async fn freeze(options: &Options, containers: &[String], limit: Duration) -
 }
 
 /// Pauses a container, and tries again if the engine refuses. runc gives up on a process that waits
-/// for the disk, as a busy database does: after about a second with cgroup v1, and ten with v2.
+/// for the disk, as a busy database does.
 async fn pause(engine: &Engine, id: &str, deadline: Instant) -> Result<(), EngineError> {
     for _ in 1..PAUSE_ATTEMPTS {
         match engine.pause_container(id).await {
