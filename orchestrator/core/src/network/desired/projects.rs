@@ -98,7 +98,12 @@ fn reserve_missing_services(view: &mut View<'_>, project: &str) {
         return;
     };
     let networks = BTreeSet::from_iter(view.out.names.keys().map(|(vni, _)| *vni));
-    let known = BTreeSet::from_iter(view.out.names.keys().map(|(_, name)| name.clone()));
+    // The alias `shop-web-1` of a service with several replicas is not among the project's names,
+    // because it belongs to the first task. Reserving it would hide that.
+    let services = view.state.stack_services(project);
+    let existing = services.flat_map(|service| view.names_of_service(&service.spec));
+    let known = view.out.names.keys().cloned().chain(existing);
+    let known = BTreeSet::from_iter(known.map(|(_, name)| name));
     let (declared, prefix) = (stack.record.declared.iter(), format!("{project}_"));
     for short in declared.filter_map(|name| Some(name.strip_prefix(&prefix)?.to_lowercase())) {
         if known.contains(&short) {
