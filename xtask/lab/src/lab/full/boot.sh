@@ -55,6 +55,10 @@ mount -o remount,bind,ro "$root/proc/sys"
 # This machine's kernel command line may name disks and units that the host does not have.
 echo "systemd.gpt_auto=0 systemd.getty_auto=0 systemd.firstboot=0" >"$root/run/cmdline"
 mount --bind "$root/run/cmdline" "$root/proc/cmdline"
+# Each boot has its own ID, as under systemd-nspawn. With this machine's, `journalctl --boot` would
+# include the host's earlier boots, and the lab's logs would repeat them.
+cat /proc/sys/kernel/random/uuid >"$root/run/boot_id"
+mount --bind "$root/run/boot_id" "$root/proc/sys/kernel/random/boot_id"
 
 mount -t tmpfs -o mode=755 dev "$root/dev"
 mkdir "$root/dev/pts" "$root/dev/shm" "$root/dev/net"
