@@ -65,14 +65,20 @@ fn bad_migration_is_undone_on_two_nodes_even_after_a_failed_restore() -> Result<
         says(DATA, &["data: v1 / v1 v1 good good end"])?;
         says("orchctl compose restore --undo --yes", &["Undid"])?;
         says(DATA, &["data: v1 v2 / v1 v2 v2 bad bad end"])?;
-        // The anonymous volume has another name afterwards.
-        says("orchctl compose backup", &["is complete"])?;
+        // The anonymous volume has another name afterwards, and soon a first backup of its own.
+        says(
+            "orchctl compose backup; date +%T >../time",
+            &["is complete"],
+        )?;
         says("orchctl compose down; orchctl compose up -d", &[])?;
         says(
             "! orchctl compose restore safe --with-deployment --yes",
             &["since \"down\" keep theirs"],
         )?;
-        says("orchctl compose restore --yes", &["Restored ledger"])?;
+        says(
+            "orchctl compose restore --at $(cat ../time) --yes",
+            &["Restored ledger"],
+        )?;
         says(DATA, &["bad bad end"])?;
         says("orchctl compose restore safe --yes", &["Restored ledger"])?;
         says(

@@ -245,3 +245,29 @@ fn deployer_backs_up_with_the_grant_but_neither_restores_nor_cancels_a_restore()
     let refusal = shop.begin(control::stack::StackCommand::Cancel { stack, id });
     assert!(refusal.unwrap_err().contains("canceling a restore"));
 }
+
+#[test]
+fn anonymous_volume_gets_the_data_of_its_earlier_generation_until_it_has_a_backup() {
+    const OLD: &str = "shop_cache_d-4823e769_1";
+    const NEW: &str = "shop_cache_d-4823e769_1a2de983aee_1";
+    let deploy = |shop: &mut Shop, volume: &str| {
+        let mut cache = shop.service("cache", 0);
+        if let MountSource::Volume { name, .. } = &mut cache.task.container.mounts[1].source {
+            *name = (volume.strip_suffix('1')).map(|prefix| format!("{prefix}{{{{.Task.Slot}}}}"));
+        }
+        shop.deploy(vec![cache]);
+    };
+    let source = |shop: &Shop, moment| {
+        let read = shop.with_choice(&moment, false, |it| it.snapshots[NEW].1.volume.clone());
+        read.unwrap()
+    };
+    let mut shop = Shop::new();
+    deploy(&mut shop, OLD);
+    shop.back_up("");
+    let before = shop.world.bench.now;
+    deploy(&mut shop, NEW);
+    assert_eq!(source(&shop, Moment::Last), OLD);
+    shop.back_up("");
+    assert_eq!(source(&shop, Moment::Last), NEW);
+    assert_eq!(source(&shop, Moment::At(before)), OLD);
+}
