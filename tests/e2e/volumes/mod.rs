@@ -12,6 +12,8 @@ mod rehearsal;
 mod verification;
 mod writers;
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::{SOON, Stage, contains};
@@ -40,10 +42,15 @@ pub struct Operator<'a> {
 
 impl Operator<'_> {
     /// Runs a shell script that must succeed, and returns both of its outputs.
-    #[expect(clippy::print_stdout, reason = "cargo test shows it with a failure")]
     pub fn run(&self, script: &str) -> Result<String> {
+        self.run_within(script, secs(50))
+    }
+
+    /// Like [`Self::run`], for a script that waits for something slow.
+    #[expect(clippy::print_stdout, reason = "cargo test shows it with a failure")]
+    pub fn run_within(&self, script: &str, limit: Duration) -> Result<String> {
         let shell = lab::shell(self.manager, &format!("set -e; {script}"));
-        let output = shell.limit(secs(50)).output()?;
+        let output = shell.limit(limit).output()?;
         println!("$ {script}\n{}", output.shown());
         ensure!(output.success(), "`{script}` failed: {}", output.shown());
         Ok(output.shown())

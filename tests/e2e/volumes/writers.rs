@@ -4,6 +4,8 @@
 use anyhow::{Result, ensure};
 use orch_lab::lab::projects::Project;
 use orch_lab::lab::{self, Daemon, Options, host};
+use orch_lab::story::stage::contains;
+use xtask_base::wait::secs;
 
 use super::Operator;
 use crate::faults::Fault;
@@ -169,10 +171,12 @@ fn damage_is_noticed(production: &Operator<'_>, repository: &str) -> Result<()> 
         &format!("{verify}; orchctl volume ls"),
         &["is intact", "verified "],
     )?;
-    production.says(
+    // restic 0.14 asks ten more times for a missing file, which alone takes 45 seconds.
+    let said = production.run_within(
         &format!("cd {repository}; mv data away; mkdir data; ! {verify}"),
-        &["the verification of blog has failed"],
+        secs(120),
     )?;
+    contains(&said, &["the verification of blog has failed"])?;
     production.will_say(
         "orchctl why",
         &["blog has a backup that cannot be read back"],

@@ -40,7 +40,6 @@ const LONG: &[&str] = &[
     "shells::shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager",
     "guide::guide_pages_work_from_a_first_cluster_to_lost_hosts",
     "survival::acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk",
-    "survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
     "broken_nodes::unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data",
     "volumes::backups::backups_bring_a_service_back_on_another_node_and_in_a_new_cluster",
     "volumes::moves::data_follows_its_task_and_no_task_starts_without_it",
@@ -69,6 +68,9 @@ const ALONE: &[&str] = &[
     "adopting::sample_shop_moves_from_docker_swarm_without_a_lost_order_and_a_service_can_move_back",
     // This one must tell a command that waits for a plugin from one on a busy machine.
     "real_hosts::standin::docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start",
+    // Five managers whose clients never pause need both CPUs. Beside two other labs, the leader
+    // misses its followers' deadlines.
+    "survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
     "survival::managers_on_a_busy_machine_hold_no_election_and_count_no_host_as_lost",
     "updates::updates_of_services_with_a_health_check_lose_no_short_request",
     // The scenarios that upgrade hosts under load run alone, because their clients count every
