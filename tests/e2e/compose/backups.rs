@@ -65,40 +65,45 @@ fn bad_migration_is_undone_on_two_nodes_even_after_a_failed_restore() -> Result<
         says(DATA, &["data: v1 / v1 v1 good good end"])?;
         says("orchctl compose restore --undo --yes", &["Undid"])?;
         says(DATA, &["data: v1 v2 / v1 v2 v2 bad bad end"])?;
-        // The anonymous volume has another name afterwards, and soon a first backup of its own.
-        says(
-            "orchctl compose backup; date +%T >../time",
-            &["is complete"],
-        )?;
-        says("orchctl compose down; orchctl compose up -d", &[])?;
-        says(
-            "! orchctl compose restore safe --with-deployment --yes",
-            &["since \"down\" keep theirs"],
-        )?;
-        says(
-            "orchctl compose restore --at $(cat ../time) --yes",
-            &["Restored ledger"],
-        )?;
-        says(DATA, &["bad bad end"])?;
-        says("orchctl compose restore safe --yes", &["Restored ledger"])?;
-        says(
-            "orchctl compose restart",
-            &["has been restored since it ran"],
-        )?;
-        says(DATA, &["data: v1 / v1 v1 v1 good good end"])?;
-        // In a new deployment, no task has written to the directory yet.
-        says("orchctl compose backup; date +%T >../time", &[])?;
-        says(
-            "orchctl compose down --all --yes; orchctl compose up -d",
-            &[],
-        )?;
-        says("orchctl compose restore --at $(cat ../time) --yes", &[])?;
-        says(DATA, &["good good end"])?;
+        backups_outlast_down(says)?;
         says(
             "orchctl audit",
             &["stack.backup", "stack.restore", "stack.undo-restore"],
         )
     })
+}
+
+/// `says` runs a script in the project's directory, and checks its output.
+fn backups_outlast_down(says: impl Fn(&str, &[&str]) -> Result<()>) -> Result<()> {
+    // The anonymous volume has another name afterwards, and soon a first backup of its own.
+    says(
+        "orchctl compose backup; date +%T >../time",
+        &["is complete"],
+    )?;
+    says("orchctl compose down; orchctl compose up -d", &[])?;
+    says(
+        "! orchctl compose restore safe --with-deployment --yes",
+        &["since \"down\" keep theirs"],
+    )?;
+    says(
+        "orchctl compose restore --at $(cat ../time) --yes",
+        &["Restored ledger"],
+    )?;
+    says(DATA, &["bad bad end"])?;
+    says("orchctl compose restore safe --yes", &["Restored ledger"])?;
+    says(
+        "orchctl compose restart",
+        &["has been restored since it ran"],
+    )?;
+    says(DATA, &["data: v1 / v1 v1 v1 good good end"])?;
+    // In a new deployment, no task has written to the directory yet.
+    says("orchctl compose backup; date +%T >../time", &[])?;
+    says(
+        "orchctl compose down --all --yes; orchctl compose up -d",
+        &[],
+    )?;
+    says("orchctl compose restore --at $(cat ../time) --yes", &[])?;
+    says(DATA, &["good good end"])
 }
 
 #[test]
