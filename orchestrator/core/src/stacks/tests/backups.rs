@@ -258,8 +258,11 @@ fn anonymous_volume_gets_the_data_of_its_earlier_generation_until_it_has_a_backu
         shop.deploy(vec![cache]);
     };
     let source = |shop: &Shop, moment| {
-        let read = shop.with_choice(&moment, false, |it| it.snapshots[NEW].1.volume.clone());
-        read.unwrap()
+        let saved_volume = shop.with_choice(&moment, false, |choice| {
+            let (_, snapshot) = choice.snapshots[NEW];
+            snapshot.volume.clone()
+        });
+        saved_volume.unwrap()
     };
     let mut shop = Shop::new();
     deploy(&mut shop, OLD);
