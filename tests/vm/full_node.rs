@@ -48,6 +48,9 @@ fn busy_and_thrashing_tasks_cause_no_election_and_helpers_get_no_priority() -> R
     wait_for_passes(machines, 1)?;
     let reclaimed = |unit| counter(machines, "n1", &format!("{unit}/memory.stat"), "pgsteal");
     let (of_orchd, of_engine) = (reclaimed("orchd.service")?, reclaimed("docker.service")?);
+    // Both have few idle pages. Without more, even the unprotected engine may lose none.
+    charge_idle_pages(machines, "orchd.service")?;
+    charge_idle_pages(machines, "docker.service")?;
     wait_for_passes(machines, 3)?;
     let after = run(machines, "n2", history)?;
     ensure!(after == before, "before: {before}after: {after}");
@@ -65,6 +68,15 @@ fn busy_and_thrashing_tasks_cause_no_election_and_helpers_get_no_priority() -> R
     ensure!(of_engine > 0, "memory was not short");
     ensure!(of_orchd == 0, "orchd has lost pages");
     machines.check_logs(&[])
+}
+
+/// Adds 16 MiB of page cache to a unit's cgroup. Nothing reads these pages again.
+fn charge_idle_pages(machines: &Machines, unit: &str) -> Result<()> {
+    let line = format!(
+        "truncate -s 16M /var/tmp/{unit} && echo $$ >{SLICE}/{unit}/cgroup.procs && \
+         cat /var/tmp/{unit} >/dev/null"
+    );
+    run(machines, "n1", &line).map(drop)
 }
 
 fn wait_for_passes(machines: &Machines, count: usize) -> Result<()> {
