@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use nix::sys::statvfs::statvfs;
 use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
@@ -11,6 +12,9 @@ use crate::faults::Fault;
 use crate::harness::in_lab_with;
 
 const SIZE: u64 = 2_000_000_000;
+/// Two managers keep the image. The worker has its download, and its engine keeps the layer both
+/// packed and unpacked.
+const SPACE_NEEDED: u64 = 5 * SIZE;
 /// Limit of a daemon's peak memory, in kB. A debug build takes about a third of it when idle.
 const MAX_MEMORY: u64 = 300_000;
 const SLOW_LINK: &str = "qdisc add dev eth0 root tbf rate 200mbit burst 1mb latency 50ms";
@@ -24,6 +28,7 @@ fn large_image_arrives_despite_a_full_disk_slow_links_and_killed_daemons() -> Re
     in_lab_with(options, &[Fault::DisturbedUnderlay], |stage| {
         let (managers, worker) = (&stage.cluster.hosts()[..3], stage.host(4)?);
         let (n1, leader) = (managers[0], leader(stage)?);
+        require_space(n1)?;
         let checksum = push(n1)?;
         full_disk(stage, worker)?;
 
@@ -61,13 +66,28 @@ fn large_image_arrives_despite_a_full_disk_slow_links_and_killed_daemons() -> Re
     })
 }
 
-/// Pushes the image `big`, and returns the checksum of its large file.
+/// All hosts share one file system in memory. If it is too small, the failure would otherwise be a
+/// timeout after ten minutes.
+fn require_space(host: Host) -> Result<()> {
+    let disk = statvfs(&host.state())?;
+    let free = disk.blocks_available() * disk.fragment_size();
+    ensure!(
+        free > SPACE_NEEDED,
+        "the lab's disk has {free} bytes free, and this scenario needs {SPACE_NEEDED}. The disk \
+         gets half of the machine's memory, so use a machine with 24 GB"
+    );
+    Ok(())
+}
+
+/// Pushes the image `big`, and returns the checksum of its large file. Removes the image from the
+/// host's engine afterwards, to leave that space to the worker.
 fn push(host: Host) -> Result<String> {
     let script = format!(
         "set -e; cd {}; mkdir -p big/bin; cp {} big/bin
          for name in sh sleep md5sum; do ln -s busybox big/bin/$name; done
          head -c {SIZE} /dev/urandom | tee big/bulk | md5sum
-         tar -C big -c . | docker import - big >&2; rm -r big; orchctl image push big >&2",
+         tar -C big -c . | docker import - big >&2; rm -r big; orchctl image push big >&2
+         docker image rm --force $(docker image ls --quiet big) >&2",
         host.state().display(),
         xtask_base::busybox::program().display()
     );
