@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::{Pass, carry_out, decide_together};
+use crate::ids::TaskId;
 use crate::objects::{Reason, Service, SlotId, Task};
 use crate::orchestrate::monitoring::stops_first;
 use crate::orchestrate::predicates::takes_tasks;
@@ -74,12 +75,25 @@ fn is_for(request: &Request, stable: &Slot) -> bool {
 
 /// A version that has failed its update is not restarted beside the stable one. Each of its crashes
 /// would cost requests.
+///
+/// If such a task was created because another unproven one has to leave its node, that one stops
+/// too. Otherwise it would get the next replacement at once, and so on without end.
 fn give_up_failed_tasks(tx: &mut Tx<'_>, service: &Service, slot: &mut Slot) {
-    if service.has_failed_update() {
-        slot.stop(tx, DesiredState::Shutdown, |task| {
-            task.is_wanted() && task.status.state.is_terminal() && !service.is_stable(task)
-        });
+    if !service.has_failed_update() {
+        return;
     }
+    let is_unproven = |task: &Task| task.is_wanted() && !service.is_stable(task);
+    let has_ended = |task: &Task| is_unproven(task) && task.status.state.is_terminal();
+    let leaving: Vec<TaskId> = slot
+        .wanted()
+        .filter(|task| has_ended(task))
+        .filter_map(|task| task.replaces.as_ref())
+        .filter(|replacement| replacement.reason != Reason::Update)
+        .filter_map(|replacement| replacement.task.clone())
+        .collect();
+    slot.stop(tx, DesiredState::Shutdown, |task| {
+        has_ended(task) || (is_unproven(task) && leaving.contains(&task.id))
+    });
 }
 
 /// Replaces a stable task that still waits for its start, if a newer one has reached its data.

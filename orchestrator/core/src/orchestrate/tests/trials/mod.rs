@@ -9,6 +9,7 @@ use super::*;
 use crate::dispatch::Finding;
 use crate::fixture::faults::with_volume;
 use crate::health::{Health, latest_error};
+use crate::objects::options::node::DRAIN_ORDER;
 use crate::objects::service::ServiceMode;
 
 #[test]
@@ -273,12 +274,34 @@ fn older_version_does_not_restart_on_a_volume_that_another_service_has_migrated(
     assert_eq!(site.serving(GOOD), 0);
 }
 
+#[test]
+fn unproven_task_that_must_leave_its_node_gets_one_replacement_after_a_failed_update() {
+    for image in ["missing", "exits"] {
+        for fault in [Event::Lose, Event::Drain, Event::DrainStartFirst] {
+            let mut site = Site::new(spec(1, RestartCondition::Any));
+            for image in ["next", image] {
+                site.deploy(image);
+                site.run_for(1);
+            }
+            assert_eq!(site.update_state(), Some(UpdateState::Paused));
+            let node = site.tasks("next")[0].node.clone();
+            let index = (0..3).find(|index| Some(site.bench.node(*index)) == node);
+            let event = fault(index.unwrap());
+            apply(&mut site, &event);
+            site.run_for(90);
+            let counts = (site.serving(GOOD), site.bench.wanted(&site.id).len());
+            assert_eq!(counts, (1, 1), "{image} {event:?}");
+        }
+    }
+}
+
 #[derive(Debug, Clone)]
 enum Event {
     Deploy(&'static str),
     Retry,
     Reboot,
     Drain(usize),
+    DrainStartFirst(usize),
     Lose(usize),
     Recover(usize),
 }
@@ -306,6 +329,11 @@ fn apply(site: &mut Site, event: &Event) {
         Event::Drain(index) => site
             .bench
             .update_node(index, |node| node.availability = Availability::Drain),
+        Event::DrainStartFirst(index) => site.bench.update_node(index, |node| {
+            node.availability = Availability::Drain;
+            node.labels
+                .insert(DRAIN_ORDER.to_owned(), "start-first".to_owned());
+        }),
         Event::Lose(index) => {
             let node = site.bench.node(index);
             site.bench
