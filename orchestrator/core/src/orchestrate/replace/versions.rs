@@ -9,7 +9,7 @@ use super::{Pass, carry_out, decide_together};
 use crate::ids::TaskId;
 use crate::objects::{Reason, Service, SlotId, Task};
 use crate::orchestrate::monitoring::stops_first;
-use crate::orchestrate::predicates::takes_tasks;
+use crate::orchestrate::predicates::{is_settled, is_up_to_date, takes_tasks};
 use crate::orchestrate::slots::{Slot, should_restart};
 use crate::orchestrate::trial;
 use crate::orchestrate::wish::{Request, Successor, Wish};
@@ -35,6 +35,7 @@ pub(in crate::orchestrate) fn decide(
         return decide_together(tx, pass, id, slot, turn);
     };
     give_up_failed_tasks(tx, service, slot);
+    stop_superseded_tasks(tx, service, slot);
     let mut stable = slot.part(|task| service.is_stable(task));
     let mut new = slot.part(|task| !service.is_stable(task));
     let (stable_turn, new_turn) = match &turn {
@@ -94,6 +95,19 @@ fn give_up_failed_tasks(tx: &mut Tx<'_>, service: &Service, slot: &mut Slot) {
     slot.stop(tx, DesiredState::Shutdown, |task| {
         has_ended(task) || (is_unproven(task) && leaving.contains(&task.id))
     });
+}
+
+/// A version that was superseded during its trial can never pass it. Its tasks run only as long as
+/// the stable version does not serve in their slot.
+fn stop_superseded_tasks(tx: &mut Tx<'_>, service: &Service, slot: &mut Slot) {
+    let stable_serves = slot
+        .wanted()
+        .any(|task| service.is_stable(task) && is_settled(tx, task));
+    if stable_serves {
+        slot.stop(tx, DesiredState::Shutdown, |task| {
+            task.is_wanted() && !service.is_stable(task) && !is_up_to_date(service, task)
+        });
+    }
 }
 
 /// Replaces a stable task that still waits for its start, if a newer one has reached its data.

@@ -9,7 +9,6 @@ use super::*;
 use crate::dispatch::Finding;
 use crate::fixture::faults::with_volume;
 use crate::health::{Health, latest_error};
-use crate::objects::options::node::DRAIN_ORDER;
 use crate::objects::service::ServiceMode;
 
 #[test]
@@ -275,23 +274,35 @@ fn older_version_does_not_restart_on_a_volume_that_another_service_has_migrated(
 }
 
 #[test]
-fn unproven_task_that_must_leave_its_node_gets_one_replacement_after_a_failed_update() {
-    for image in ["missing", "exits"] {
-        for fault in [Event::Lose, Event::Drain, Event::DrainStartFirst] {
-            let mut site = Site::new(spec(1, RestartCondition::Any));
-            for image in ["next", image] {
-                site.deploy(image);
-                site.run_for(1);
-            }
-            assert_eq!(site.update_state(), Some(UpdateState::Paused));
-            let node = site.tasks("next")[0].node.clone();
-            let index = (0..3).find(|index| Some(site.bench.node(*index)) == node);
-            let event = fault(index.unwrap());
-            apply(&mut site, &event);
-            site.run_for(90);
-            let counts = (site.serving(GOOD), site.bench.wanted(&site.id).len());
-            assert_eq!(counts, (1, 1), "{image} {event:?}");
+fn failed_version_gets_one_replacement_when_it_must_leave_its_node() {
+    for fault in [Event::Lose, Event::Drain] {
+        let mut site = Site::new(spec(1, RestartCondition::Any));
+        site.deploy("unhealthy");
+        site.run_for(1);
+        assert_eq!(site.update_state(), Some(UpdateState::Paused));
+        site.deleted_image = Some("unhealthy");
+        let node = site.tasks("unhealthy")[0].node.clone();
+        let index = (0..3).find(|index| Some(site.bench.node(*index)) == node);
+        let event = fault(index.unwrap());
+        apply(&mut site, &event);
+        site.run_for(90);
+        let counts = (site.serving(GOOD), site.bench.wanted(&site.id).len());
+        assert_eq!(counts, (1, 1), "{event:?}");
+    }
+}
+
+#[test]
+fn superseded_version_runs_only_until_the_stable_one_serves() {
+    for superseded in ["closed", "next"] {
+        let mut site = Site::new(spec(1, RestartCondition::None));
+        site.reboot();
+        for image in [superseded, "unhealthy"] {
+            site.deploy(image);
+            site.run_for(0);
         }
+        assert_eq!((site.serving(GOOD), site.tasks(superseded).len()), (0, 1));
+        site.run_for(10);
+        assert_eq!((site.serving(GOOD), site.tasks(superseded).len()), (1, 0));
     }
 }
 
@@ -301,7 +312,6 @@ enum Event {
     Retry,
     Reboot,
     Drain(usize),
-    DrainStartFirst(usize),
     Lose(usize),
     Recover(usize),
 }
@@ -329,11 +339,6 @@ fn apply(site: &mut Site, event: &Event) {
         Event::Drain(index) => site
             .bench
             .update_node(index, |node| node.availability = Availability::Drain),
-        Event::DrainStartFirst(index) => site.bench.update_node(index, |node| {
-            node.availability = Availability::Drain;
-            node.labels
-                .insert(DRAIN_ORDER.to_owned(), "start-first".to_owned());
-        }),
         Event::Lose(index) => {
             let node = site.bench.node(index);
             site.bench

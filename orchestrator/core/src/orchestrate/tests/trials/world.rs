@@ -27,6 +27,8 @@ pub(super) const BAD: [&str; 6] = [
 pub(super) struct Site {
     pub bench: Bench,
     pub id: ServiceId,
+    /// An image that no further task can get.
+    pub deleted_image: Option<&'static str>,
 }
 
 pub(super) fn spec(replicas: u64, restart: RestartCondition) -> ServiceSpec {
@@ -53,7 +55,11 @@ pub(super) fn spec(replicas: u64, restart: RestartCondition) -> ServiceSpec {
 impl Site {
     pub(super) fn new(spec: ServiceSpec) -> Self {
         let (bench, id) = Bench::running(spec);
-        let mut site = Self { bench, id };
+        let mut site = Self {
+            bench,
+            id,
+            deleted_image: None,
+        };
         site.run_for(10);
         site
     }
@@ -139,6 +145,9 @@ impl Site {
         let state = match (task.desired, task.spec.container.image.as_str()) {
             (DesiredState::Shutdown | DesiredState::Remove, _) => TaskState::Shutdown,
             (_, "missing") => TaskState::Rejected,
+            (_, image) if self.deleted_image == Some(image) && task.status.container.is_none() => {
+                TaskState::Rejected
+            }
             (DesiredState::Ready, _) => TaskState::Ready,
             (_, "exits") => TaskState::Failed,
             (_, "finishes") => TaskState::Complete,
