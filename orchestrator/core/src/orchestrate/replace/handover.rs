@@ -95,9 +95,10 @@ fn surplus(state: &Tx<'_>, pass: &mut Pass<'_>, slot: &Slot) -> Vec<TaskId> {
 }
 
 /// Whether a task can neither update its slot nor stand in for the task that serves. Tasks that are
-/// still starting are left to the update and to failover.
+/// still starting are left to the update and to failover. While a move is delayed, the scheduler
+/// would put the next task on the same drained node.
 fn is_useless_to_update(state: &State, service: &Service, task: &Task) -> bool {
-    if is_drained(state, task) {
+    if is_drained(state, task) && !Binding::of(state, task).keeps(task) {
         true
     } else if is_up_to_date(service, task) {
         task.is_serving() && lost_node(state, task)

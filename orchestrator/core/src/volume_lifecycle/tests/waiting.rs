@@ -201,3 +201,20 @@ fn new_volume_is_not_tied_to_a_node_that_rejects_its_first_task() {
     assert_ne!(bench.serving(&id).node, first.node);
     assert_eq!(bench.serving(&id).node, bench.owner("data"));
 }
+
+#[test]
+fn update_joins_a_volume_on_a_drained_node_while_its_move_is_delayed() {
+    let (mut bench, _) = Bench::tracking(db("move"));
+    bench.drain(0);
+    bench.tell(OperationEvent::Failed("no space".to_owned()));
+    let worker = bench.create(service_spec("worker", 1));
+    bench.settle();
+    assert_ne!(bench.serving(&worker).node, Some(bench.node(0)));
+    let mount = |spec: &mut ServiceSpec| *spec = with_volume(spec.clone(), "data");
+    bench.update(&worker, mount).unwrap();
+    let comes_to_rest = (0..20).any(|_| bench.step().is_empty());
+    assert!(comes_to_rest, "the leader keeps replacing the new task");
+    bench.settle();
+    assert_eq!(bench.serving(&worker).node, Some(bench.node(0)));
+    assert_eq!(bench.tasks(&worker).len(), 2);
+}
