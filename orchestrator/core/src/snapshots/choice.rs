@@ -426,12 +426,23 @@ impl Viewpoint<'_> {
         })
     }
 
-    /// Offers the latest snapshot for each reason.
+    /// Offers the latest snapshot for each reason. A clock may have been wrong, so the time decides
+    /// only between the last snapshots of different writers.
     fn notes(&self, chosen: &VolumeSnapshot, all: &[VolumeSnapshot]) -> Vec<String> {
         let others = all.iter().filter(|other| other.id != chosen.id);
         let reasons = others.filter_map(|other| Some((self.reason_for(other, chosen)?, other)));
-        let mut latest = BTreeMap::new();
-        latest.extend(reasons);
+        let mut reasons = Vec::from_iter(reasons);
+        reasons.sort_by_key(|(_, other)| other.order());
+        let by_writer: BTreeMap<_, _> = reasons
+            .into_iter()
+            .map(|(reason, other)| ((reason, other.writer()), other))
+            .collect();
+        let mut by_time = Vec::from_iter(by_writer);
+        by_time.sort_by_key(|(_, other)| (other.time, &other.id));
+        let latest: BTreeMap<_, _> = by_time
+            .into_iter()
+            .map(|((reason, _), other)| (reason, other))
+            .collect();
         let offers = latest
             .into_iter()
             .map(|(reason, other)| offer(&reason, other));

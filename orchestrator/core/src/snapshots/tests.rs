@@ -328,3 +328,12 @@ fn rules_keep_the_newest_snapshot_of_each_period() {
         );
     }
 }
+
+#[test]
+fn note_offers_a_writers_last_snapshot_whatever_its_clock_says() {
+    let repository = Repository::default()
+        .stamped(&[OWN], 10, Purpose::Scheduled)
+        .stamped(&[OWN, OTHER], 30, Purpose::Scheduled)
+        .stamped(&[OWN, OTHER], 20, Purpose::Scheduled);
+    assert_eq!(repository.choose(None, None).unwrap(), "db010 db020");
+}
