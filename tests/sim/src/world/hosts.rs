@@ -61,6 +61,9 @@ impl World<'_> {
                 let Manager { id, since, .. } = self.managers[manager];
                 if self.hosts[index].is_disowned(id, since) {
                     self.retire_manager(manager)?;
+                    // A daemon asks for one id at a time. A second request could replace the id of
+                    // the first after that has got a vote, and the group would lose this voter.
+                    self.hosts[index].enrolling = true;
                     self.queue.at(self.now, Event::Enroll(index));
                 }
             }
