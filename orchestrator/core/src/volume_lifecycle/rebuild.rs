@@ -6,6 +6,7 @@
 
 use super::operations::{self, RESTORED};
 use super::{change, clones};
+use crate::ids::CopyId;
 use crate::objects::disk::{DiskCopy, DiskState};
 use crate::objects::lineage::{Lineage, Origin, Timeline};
 use crate::objects::volume::{CopyStatus, CurrentCopy, Fate, OldCopy};
@@ -55,6 +56,7 @@ pub(super) fn follow_disks(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
     }
     let owner = |state: &State| state.volume_by_name(name)?.owner().cloned();
     let (now, former_owner) = (tx.now(), owner(tx));
+    let was_unverified = tx.volume_by_name(name).is_some_and(|old| old.is_unverified);
     change(tx, name, |state, volume| {
         begin_lineage(volume, seen, now);
         mark_rehearsal(state, volume);
@@ -65,10 +67,40 @@ pub(super) fn follow_disks(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
             supersede_returned_copies(state, volume, seen);
         }
     });
+    if was_unverified {
+        rename_unmarked_copy(tx, name, seen);
+    }
     let moved = tx.volume_by_name(name).cloned();
     if let Some(volume) = moved.filter(|_| owner(tx) != former_owner) {
         volume_binding::follow_owner(tx, &volume);
     }
+}
+
+/// Gives new IDs to a copy that a record, verified just now, tells its node to create.
+///
+/// Since the record was saved, the copy may have been created, used and lost. With the same IDs,
+/// the new one would pass for it, and other nodes would delete what they have left of its data.
+fn rename_unmarked_copy(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
+    let verified = tx.volume_by_name(name).filter(|of| !of.is_unverified);
+    let current = verified.and_then(|volume| volume.current.as_ref());
+    let is_unmarked = current.is_some_and(|current| {
+        let owner = tx.node(&current.place.node);
+        matches!(current.status, CopyStatus::New | CopyStatus::Adopted)
+            && owner.is_some_and(|owner| owner.reports_copies())
+            && find_copy(seen, current).is_none()
+    });
+    if !is_unmarked {
+        return;
+    }
+    let id = CopyId::from_random(tx.random());
+    change(tx, name, |_, volume| {
+        if let Some(current) = &mut volume.current {
+            if let Some(lineage) = &mut current.lineage {
+                lineage.timeline.id = id.clone();
+            }
+            current.id = id;
+        }
+    });
 }
 
 /// A rehearsal's copies stay on its hosts, and their lineages supersede the original's copies. The

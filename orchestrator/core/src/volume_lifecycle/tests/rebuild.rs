@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::agent::deletion::{Case, Evidence, Verdict, decide};
 use crate::agent::{self, Step};
 use crate::dispatch::TaskReport;
 use crate::ids::CopyId;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume, StagingSource};
 use crate::objects::service::ServiceMode;
 use crate::objects::task::{RestartCondition, RestartPolicy};
+use crate::objects::volume::CopyStatus;
 use crate::store::{State, UNKNOWN_VERSIONS};
 use crate::time::Timestamp;
 
@@ -198,6 +200,45 @@ fn users_choice_outlives_a_restore_and_a_copy_that_returns_later_is_only_listed(
         (String::new(), target.id)
     );
     assert_eq!(volume.old_copies[0].fate, Fate::Kept);
+}
+
+#[test]
+fn copy_that_a_restored_cluster_creates_again_does_not_pass_for_the_lost_one() {
+    let (mut bench, _) = Bench::running(db("move"));
+    let status = bench.volume("data").current.as_ref().unwrap().status;
+    assert_eq!(status, CopyStatus::New);
+    let (backup, first) = (bench.state.clone(), bench.on_disk());
+
+    // A copy that still exists keeps its IDs.
+    bench.go_back_to(&backup);
+    bench.report_disks([Some(&first), None, None]);
+    assert_eq!(bench.on_disk().id, first.id);
+    assert_eq!(bench.on_disk().timeline(), first.timeline());
+
+    // A move has left a part of its data on another node, and then it was pruned.
+    let remainder = DiskCopy {
+        id: CopyId::from_random(7),
+        state: DiskState::Staged {
+            source: bench.volume("data").staging_source(),
+            is_complete: false,
+        },
+        is_in_place: false,
+        ..of_old_release(&first)
+    };
+    bench.go_back_to(&backup);
+    bench.report_disks([None, Some(&remainder), None]);
+    let (record, second) = (bench.volume("data"), bench.on_disk());
+    assert!(!record.is_unverified);
+    assert_ne!(second.timeline(), first.timeline());
+    let evidence = Evidence {
+        copies: vec![second, remainder.clone()],
+        has_owner_responded: true,
+    };
+    let verdict = decide(&Case {
+        evidence: Some(&evidence),
+        ..Case::of(&remainder, Some(&*record), &bench.node(1))
+    });
+    assert_eq!(verdict, Verdict::Keep);
 }
 
 #[test]
