@@ -433,16 +433,16 @@ impl Viewpoint<'_> {
         let reasons = others.filter_map(|other| Some((self.reason_for(other, chosen)?, other)));
         let mut reasons = Vec::from_iter(reasons);
         reasons.sort_by_key(|(_, other)| other.order());
-        let by_writer: BTreeMap<_, _> = reasons
-            .into_iter()
-            .map(|(reason, other)| ((reason, other.writer()), other))
-            .collect();
+        let mut by_writer = BTreeMap::new();
+        for (reason, other) in reasons {
+            by_writer.insert((reason, other.writer()), other);
+        }
         let mut by_time = Vec::from_iter(by_writer);
         by_time.sort_by_key(|(_, other)| (other.time, &other.id));
-        let latest: BTreeMap<_, _> = by_time
-            .into_iter()
-            .map(|((reason, _), other)| (reason, other))
-            .collect();
+        let mut latest = BTreeMap::new();
+        for ((reason, _), other) in by_time {
+            latest.insert(reason, other);
+        }
         let offers = latest
             .into_iter()
             .map(|(reason, other)| offer(&reason, other));

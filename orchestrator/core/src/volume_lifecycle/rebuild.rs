@@ -81,7 +81,9 @@ pub(super) fn follow_disks(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
 /// Since the record was saved, the copy may have been created, used and lost. With the same IDs,
 /// the new one would pass for it, and other nodes would delete what they have left of its data.
 fn rename_unmarked_copy(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
-    let verified = tx.volume_by_name(name).filter(|of| !of.is_unverified);
+    let verified = tx
+        .volume_by_name(name)
+        .filter(|volume| !volume.is_unverified);
     let current = verified.and_then(|volume| volume.current.as_ref());
     let is_unmarked = current.is_some_and(|current| {
         let owner = tx.node(&current.place.node);

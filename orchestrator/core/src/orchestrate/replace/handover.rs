@@ -95,8 +95,8 @@ fn surplus(state: &Tx<'_>, pass: &mut Pass<'_>, slot: &Slot) -> Vec<TaskId> {
 }
 
 /// Whether a task can neither update its slot nor stand in for the task that serves. Tasks that are
-/// still starting are left to the update and to failover. While a move is delayed, the scheduler
-/// would put the next task on the same drained node.
+/// still starting are left to the update and to failover. A task that waits on a drained node for
+/// its volumes to move is kept, because the scheduler would put its successor on the same node.
 fn is_useless_to_update(state: &State, service: &Service, task: &Task) -> bool {
     if is_drained(state, task) && !Binding::of(state, task).keeps(task) {
         true
