@@ -20,13 +20,16 @@ const WIDTH: f64 = 300.0;
 const HEIGHT: f64 = 200.0;
 /// Room at the left of a chart's lines, for the numbers on the vertical axis.
 const MARGIN: f64 = 44.0;
+/// Room to the right of the last column, whose last axis label and long titles overhang it.
+const OVERHANG: f64 = 30.0;
 const COLUMNS: usize = 3;
 const COLOURS: [&str; 2] = ["#888", "#14c"];
 
 /// Draws charts in rows of three.
 pub fn svg(curves: &[Curve]) -> String {
     let rows = curves.len().div_ceil(COLUMNS);
-    let (width, height) = (WIDTH * COLUMNS as f64, HEIGHT * rows as f64 + 24.0);
+    let width = WIDTH * COLUMNS as f64 + OVERHANG;
+    let height = HEIGHT * rows as f64 + 24.0;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"11\">\n\
