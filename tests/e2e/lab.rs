@@ -4,11 +4,12 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use orch_lab::lab::{self, CLIENT, Daemon, Kind, Options, host};
+use orch_lab::lab::{self, CLIENT, Daemon, Kind, Options, host, power};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::harness::in_lab;
+use crate::faults::Fault;
+use crate::harness::{in_lab, in_lab_with};
 
 fn engines(nodes: u8) -> Options {
     Options {
@@ -86,6 +87,22 @@ fn lab_fails_if_orchd_has_died_or_its_log_is_missing() -> Result<()> {
         ensure!(failure.matches("orchd on n").count() == 2, "{failure}");
     }
     Ok(())
+}
+
+#[test]
+fn lab_host_reboots_while_one_of_its_commands_is_stopped() -> Result<()> {
+    let options = Options {
+        kind: Kind::Full,
+        ..engines(1)
+    };
+    in_lab_with(options, &[Fault::LostAddress], |stage| {
+        let n1 = stage.host(1)?;
+        // A shutdown stops every process for a moment. This command makes that moment last.
+        let script = "echo started; kill -STOP $$";
+        let mut command = n1.cmd("sh")?.args(["-c", script]).background()?;
+        ensure!(command.line()?.as_deref() == Some("started"));
+        power::reboot(n1)
+    })
 }
 
 #[test]

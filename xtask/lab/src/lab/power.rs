@@ -59,6 +59,7 @@ fn gone(host: Host, seconds: u64) -> Result<()> {
     let name = host.name();
     wait::until(&format!("{name} to be off"), secs(seconds), || {
         let left = sweep::processes_in(&[netns(&name)])?;
+        resume_nsenter(&left);
         if left.is_empty() {
             Ok(())
         } else {
@@ -67,6 +68,21 @@ fn gone(host: Host, seconds: u64) -> Result<()> {
     })?;
     description()?.environment.unplug(host)?;
     fs::remove_dir_all(host.run()).with_context(|| format!("cannot clear {name}'s /run"))
+}
+
+/// Resumes every `nsenter` among these processes, so that it can reap its command.
+///
+/// A shutdown stops the host's processes for a moment, and `nsenter` stops itself when its command
+/// stops. It is outside the host's PID namespace, so systemd does not resume it. That namespace
+/// cannot end until the command is reaped.
+fn resume_nsenter(processes: &[i32]) {
+    for &pid in processes {
+        let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+        if name.trim_end() == "nsenter" {
+            // The process may have ended since it was listed.
+            kill(Pid::from_raw(pid), Signal::SIGCONT).unwrap_or_default();
+        }
+    }
 }
 
 fn turn_on(host: Host) -> Result<()> {
