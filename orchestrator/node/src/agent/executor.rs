@@ -92,7 +92,7 @@ impl Executor {
             (Action::Stop, task, Some(id)) => {
                 let grace = task.and_then(|task| task.spec.container.stop_grace_period);
                 if let Some(task) = task {
-                    self.volumes.hold_before_sleep(task).await;
+                    self.volumes.hold_now(&task.local_volumes()).await;
                 }
                 self.engine.stop_container(id, grace).await?;
                 if let Some(task) = task {

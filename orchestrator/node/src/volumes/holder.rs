@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use orch_core::agent::holder::volumes_to_hold;
-use orch_core::objects::Task;
 use orchd_loops::{round, tick};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio::time::{sleep, timeout};
@@ -20,8 +19,8 @@ use crate::engine::Holder;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause between two rounds, so that the volumes of a deployment share a replacement.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a task that falls asleep waits for the holder.
-const SLEEP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a stopping task or an operation waits for the holder.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What this node knows about its holder.
 pub(super) struct Holding {
@@ -76,14 +75,19 @@ impl Volumes {
         }
     }
 
-    /// Call this before a task stops. Its stack may fall asleep right after it was deployed.
-    pub(crate) async fn hold_before_sleep(&self, task: &Task) {
-        if !task.has_slept || task.local_volumes().is_subset(&self.holding.held.borrow()) {
+    /// Holds those of these volumes that need it, without waiting for the loop's next round.
+    ///
+    /// Call this before a task stops, and before a new copy is complete. A stack can fall asleep
+    /// right after its deployment, and a small volume moves in less than a [`PAUSE`].
+    pub(crate) async fn hold_now(&self, volumes: &BTreeSet<String>) {
+        let held = self.holding.held.borrow().clone();
+        let unheld = volumes - &held;
+        if unheld.is_empty() || unheld.is_disjoint(&volumes_to_hold(&self.assignment(), &held)) {
             return;
         }
-        let held = timeout(SLEEP_TIMEOUT, self.update_holder()).await;
-        if let Err(error) = held.map_err(anyhow::Error::from).flatten() {
-            tracing::warn!(task = %task.id, %error, "its volumes are not protected from a prune");
+        let updated = timeout(HOLD_TIMEOUT, self.update_holder()).await;
+        if let Err(error) = updated.map_err(anyhow::Error::from).flatten() {
+            tracing::warn!(volumes = ?unheld, %error, "cannot protect volumes from a prune");
         }
     }
 

@@ -279,6 +279,8 @@ impl Worker {
     }
 
     pub(super) async fn seal(&self, layout: &Layout) -> Result<()> {
+        // Once the leader has made this the current copy, a prune would delete the latest data.
+        self.volumes.hold_now(&self.operation.volumes).await;
         let (layout, id) = (layout.clone(), self.operation.id.clone());
         on_disk(move || layout.seal(&id))
             .await
