@@ -186,7 +186,7 @@ pub fn blobs(store: &Store, id: &Digest) -> io::Result<Vec<Blob>> {
 }
 
 /// Stores the files of an archive from `docker save`, and returns the image's ID. Skips files whose
-/// names are digests for which `is_known` holds.
+/// names are digests for which `is_known` holds, and releases those that are not part of the image.
 pub fn ingest(
     store: &Store,
     archive: &mut dyn Read,
@@ -210,16 +210,24 @@ pub fn ingest(
     let config = manifest[0]["Config"]
         .as_str()
         .and_then(|name| files.get(name));
-    original(store, *config.ok_or_else(|| invalid(INCOMPLETE))?)
+    let id = original(store, *config.ok_or_else(|| invalid(INCOMPLETE))?)?;
+    let config = Config::read(store, &id)?;
+    for digest in files.values() {
+        if *digest != id && !config.layers().contains(digest) {
+            store.release(digest);
+        }
+    }
+    Ok(id)
 }
 
-/// The ID that a stored configuration had before its [`isolation`]. Stores that one too.
+/// The ID that a stored configuration had before its [`isolation`]. Stores that one instead.
 pub fn original(store: &Store, id: Digest) -> io::Result<Digest> {
     let config = Config::read(store, &id)?;
     if !config.layers().first().is_some_and(isolation::is_added) {
         return Ok(id);
     }
     let text = isolation::remove(&read_text(store, &id)?);
+    store.release(&id);
     Ok(store.add(&mut text.as_bytes())?.digest)
 }
 

@@ -56,20 +56,29 @@ impl Store {
 
     /// Like [`Self::find`], and makes the blob count as new.
     pub fn retain(&self, digest: &Digest) -> Option<Blob> {
-        self.open(digest)
-            .ok()?
-            .set_modified(SystemTime::now())
-            .ok()?;
+        self.set_age(digest, Duration::ZERO).ok()?;
         self.find(digest)
     }
 
-    /// Makes a blob count as old, so that the next sweep removes it unless it is in use.
+    /// Lets a sweep remove a blob after [`Blob::RELEASE_PERIOD`], unless it is in use by then or
+    /// has been retained again.
     pub fn release(&self, digest: &Digest) {
+        let age = Blob::UPLOAD_PERIOD.saturating_sub(Blob::RELEASE_PERIOD);
         // If this fails, the blob is gone, or goes later.
-        drop(
-            self.open(digest)
-                .and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH)),
-        );
+        drop(self.set_age(digest, age));
+    }
+
+    fn set_age(&self, digest: &Digest, age: Duration) -> io::Result<()> {
+        let _lock = self.lock();
+        self.open(digest)?.set_modified(SystemTime::now() - age)
+    }
+
+    /// Keeps a blob from becoming new between a sweep's look at its age and its removal. `None` on
+    /// a file system without locks, which a client's temporary store may be on.
+    fn lock(&self) -> Option<File> {
+        let directory = File::open(&self.directory).ok()?;
+        directory.lock().ok()?;
+        Some(directory)
     }
 
     /// Opens a blob.
@@ -167,6 +176,7 @@ impl Store {
             let digest = path
                 .file_stem()
                 .and_then(|stem| Digest::from_hex(stem.to_str()?));
+            let _lock = self.lock();
             let modified = path.metadata().and_then(|file| file.modified()).ok();
             let age = modified.and_then(|time| time.elapsed().ok());
             if may_delete(digest, age.unwrap_or_default()) {
@@ -216,7 +226,9 @@ impl Store {
     }
 
     fn commit(&self, file: &Path, digest: &Digest) -> io::Result<()> {
+        let lock = self.lock();
         fs::rename(file, self.path(digest)).map_err(at(file))?;
+        drop(lock);
         File::open(&self.directory)?.sync_all()
     }
 

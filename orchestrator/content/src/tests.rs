@@ -1,11 +1,14 @@
-//! Tests of the blob store, image archives and file archives.
+//! Tests of image archives and file archives.
+
+mod store;
 
 use std::ffi::OsStr;
 use std::fs::{self, Permissions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_json::json;
 use tempfile::TempDir;
@@ -24,49 +27,11 @@ fn blob(mut content: &[u8]) -> Blob {
     digest_of(&mut content).unwrap()
 }
 
-#[test]
-fn interrupted_download_resumes_and_wrong_content_is_discarded() {
-    let (_directory, store) = store();
-    let wanted = blob(b"0123456789");
-    assert_eq!(store.resume_offset(&wanted).unwrap(), 0);
-    let cut = store.resume(&wanted, &mut &b"0123"[..]).unwrap_err();
-    assert_eq!(cut.kind(), io::ErrorKind::UnexpectedEof);
-    assert_eq!(
-        (store.has(&wanted), store.resume_offset(&wanted).unwrap()),
-        (false, 4)
-    );
-    let wrong = store.resume(&wanted, &mut &b"xxxxxx"[..]).unwrap_err();
-    assert_eq!(wrong.kind(), io::ErrorKind::InvalidData);
-    assert_eq!(
-        (store.has(&wanted), store.resume_offset(&wanted).unwrap()),
-        (false, 0)
-    );
-    store.resume(&wanted, &mut &b"01234"[..]).unwrap_err();
-    // An endless sender cannot fill the disk.
-    store
-        .resume(&wanted, &mut (&b"56789"[..]).chain(io::repeat(0)))
-        .unwrap();
-    assert_eq!(fs::read(store.path(&wanted.digest)).unwrap(), b"0123456789");
-    let huge = Blob {
-        size: u64::MAX,
-        ..blob(b"")
-    };
-    assert_eq!(
-        store.resume_offset(&huge).unwrap_err().kind(),
-        io::ErrorKind::StorageFull
-    );
-}
-
-#[test]
-fn sweep_keeps_blobs_that_are_in_use_or_new() {
-    let (_directory, store) = store();
-    let blobs = [b"a", b"b", b"c"].map(|content| store.add(&mut &content[..]).unwrap());
-    store.release(&blobs[0].digest);
-    store.release(&blobs[1].digest);
-    let is_unused =
-        |digest, age: std::time::Duration| digest != Some(blobs[0].digest) && age.as_secs() > 3600;
-    store.sweep(is_unused).unwrap();
-    assert_eq!(blobs.map(|blob| store.has(&blob)), [true, false, true]);
+/// Sweeps as a node does once the time `later` has passed. Only the blob `used` has a user.
+fn sweep(store: &Store, later: Duration, used: &Blob) {
+    let may_delete =
+        |digest, age: Duration| digest != Some(used.digest) && age + later > Blob::UPLOAD_PERIOD;
+    store.sweep(may_delete).unwrap();
 }
 
 #[test]
@@ -86,6 +51,7 @@ fn image_has_the_same_blobs_however_its_layers_are_compressed() {
         for (name, content) in [
             ("l", &stored[..]),
             ("c", config.as_bytes()),
+            ("index.json", b"{}"),
             ("manifest.json", manifest),
         ] {
             let mut header = tar::Header::new_gnu();
@@ -94,6 +60,8 @@ fn image_has_the_same_blobs_however_its_layers_are_compressed() {
         }
         let (_directory, store) = store();
         let id = image::ingest(&store, &mut &archive.into_inner().unwrap()[..], |_| false).unwrap();
+        sweep(&store, Blob::RELEASE_PERIOD * 2, &blob(b""));
+        assert!(!store.has(&blob(b"{}")));
         let blobs = image::blobs(&store, &id).unwrap();
         assert_eq!(blobs, [blob(config.as_bytes()), blob(&layer)]);
         let size = |omitted| {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,14 @@ pub struct Blob {
     pub digest: Digest,
     /// Its size in bytes.
     pub size: u64,
+}
+
+impl Blob {
+    /// How long a blob is kept without a user: an upload is complete before its image is recorded.
+    pub const UPLOAD_PERIOD: Duration = Duration::from_secs(3600);
+    /// How long a blob is kept after a user has released it. A push may have skipped it just
+    /// before, as the store had it, and keeps it by asking for it again within this time.
+    pub const RELEASE_PERIOD: Duration = Duration::from_secs(30);
 }
 
 /// A text that is not a digest.

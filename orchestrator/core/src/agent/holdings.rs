@@ -18,8 +18,6 @@ use crate::objects::artifact::{Blob, Digest, Inventory, Redundancy, Standing};
 use crate::store::continues;
 use crate::time::Timestamp;
 
-/// How long a blob is kept without a user: an upload is complete before its image is recorded.
-const UPLOAD_PERIOD: Duration = Duration::from_secs(3600);
 /// How long an artifact stays that the cluster has forgotten, for the restore of a newer backup.
 const FORGOTTEN_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -99,7 +97,8 @@ impl Evidence {
     pub fn may_delete(&self, found: Found) -> bool {
         match found {
             Found::Blob { digest, age } => {
-                age > UPLOAD_PERIOD && digest.is_none_or(|id| !self.blobs_in_use.contains(&id))
+                age > Blob::UPLOAD_PERIOD
+                    && digest.is_none_or(|id| !self.blobs_in_use.contains(&id))
             }
             Found::Image(id) => self.unused_images.contains(&id) && !self.forgotten.contains(&id),
             Found::Volume { archive, content } => {

@@ -37,7 +37,7 @@ impl Artifacts {
         }
     }
 
-    /// Lets the next sweep take these blobs, however new they are, unless they are in use.
+    /// Lets a sweep take these blobs soon, however new they are, unless they are in use.
     pub(super) async fn release(&self, blobs: Vec<Blob>) {
         let releasing = self.on_disk(move |store| {
             blobs.iter().for_each(|blob| store.release(&blob.digest));

@@ -132,8 +132,8 @@ fn only_old_blobs_named_images_and_untouched_volumes_go() {
         content,
     };
     for (found, goes) in [
-        (blob(Some(ID), UPLOAD_PERIOD), false),
-        (blob(None, UPLOAD_PERIOD), false),
+        (blob(Some(ID), Blob::UPLOAD_PERIOD), false),
+        (blob(None, Blob::UPLOAD_PERIOD), false),
         (blob(None, DAY), true),
         (Found::Image(Digest([2; 32])), false),
         (volume(VolumeContent::Other), false),

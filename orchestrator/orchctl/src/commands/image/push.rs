@@ -26,6 +26,10 @@ use crate::progress::Display;
 const POLL: Duration = Duration::from_millis(100);
 /// A spare copy is not awaited beyond this time plus a second for each megabyte.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause between two requests that keep a push's layers. With the timeout, it allows for one lost
+/// request within [`Blob::RELEASE_PERIOD`].
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(Blob::RELEASE_PERIOD.as_secs() / 6);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(Blob::RELEASE_PERIOD.as_secs() / 3);
 
 /// All images and files that the cluster stores.
 pub async fn artifacts(client: &Client) -> Result<Vec<Artifact>> {
@@ -67,12 +71,28 @@ pub async fn push(
         anyhow::Ok(call.json::<Pushed>().await?)
     };
     output::line(&format!("Pushing {label}"))?;
-    let pushed = pushing
+    let pushed = retaining(client, image.layers(), pushing)
         .await
         .with_context(|| format!("cannot push {label}"))?;
     warn(&pushed.warnings);
     output::line(&format!("Pushed {label} as {}", pushed.id.short()))?;
     Ok(pushed.id)
+}
+
+/// Keeps the manager's copies of `layers` while `pushing` runs. A push skips them, and they would
+/// go if the last image that has them were removed meanwhile.
+async fn retaining<T>(client: &Client, layers: &[Digest], pushing: impl Future<Output = T>) -> T {
+    let renewing = async {
+        loop {
+            tokio::time::sleep(RENEWAL_INTERVAL).await;
+            // If the manager fails, the push reports it.
+            drop(tokio::time::timeout(RENEWAL_TIMEOUT, missing(client, layers)).await);
+        }
+    };
+    tokio::select! {
+        pushed = pushing => pushed,
+        never = renewing => never,
+    }
 }
 
 async fn upload_image(

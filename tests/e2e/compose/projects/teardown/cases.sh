@@ -5,7 +5,7 @@ lacks() { ! grep -- "$1" said; }
 says() { text=$1 && shift && { "$@" >said 2>&1 || { cat said && false; }; } && has "$text"; }
 refuses() { text=$1 && shift && ! "$@" >said 2>&1 </dev/null && has "$text"; }
 
-# As on a runner. An export from the manager's engine leaves its manifests there for an hour.
+# As on a runner.
 export ORCH_BUILD_ENGINE=$ENGINE_HOST
 
 ci() { orchctl -c ci "$@"; }
