@@ -56,6 +56,7 @@ mod roles;
 mod schedules;
 mod sdk;
 mod service_options;
+mod shared_layer;
 mod shared_ports;
 mod shared_swarm;
 mod sharing;

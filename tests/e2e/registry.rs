@@ -1,6 +1,5 @@
 //! Nodes pull images from a registry that requires a login, with the login of the user.
 
-mod shared_layer;
 mod stores;
 mod tags;
 

@@ -186,7 +186,7 @@ pub fn blobs(store: &Store, id: &Digest) -> io::Result<Vec<Blob>> {
 }
 
 /// Stores the files of an archive from `docker save`, and returns the image's ID. Skips files whose
-/// names are digests for which `is_known` holds, and releases those that are not part of the image.
+/// names are digests for which `is_known` holds. Releases all but the configuration and the layers.
 pub fn ingest(
     store: &Store,
     archive: &mut dyn Read,
@@ -220,7 +220,8 @@ pub fn ingest(
     Ok(id)
 }
 
-/// The ID that a stored configuration had before its [`isolation`]. Stores that one instead.
+/// The ID that a stored configuration had before its [`isolation`]. Stores the original
+/// configuration, and releases the isolated one.
 pub fn original(store: &Store, id: Digest) -> io::Result<Digest> {
     let config = Config::read(store, &id)?;
     if !config.layers().first().is_some_and(isolation::is_added) {

@@ -26,8 +26,8 @@ pub struct Blob {
 impl Blob {
     /// How long a blob is kept without a user: an upload is complete before its image is recorded.
     pub const UPLOAD_PERIOD: Duration = Duration::from_secs(3600);
-    /// How long a blob is kept after a user has released it. A push may have skipped it just
-    /// before, as the store had it, and keeps it by asking for it again within this time.
+    /// How long a blob is kept after it is released. A running push may have skipped its upload,
+    /// and keeps it by asking for it again within this time.
     pub const RELEASE_PERIOD: Duration = Duration::from_secs(30);
 }
 

@@ -26,9 +26,9 @@ use crate::progress::Display;
 const POLL: Duration = Duration::from_millis(100);
 /// A spare copy is not awaited beyond this time plus a second for each megabyte.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two requests that keep a push's layers. With the timeout, it allows for one lost
-/// request within [`Blob::RELEASE_PERIOD`].
+/// Pause between two requests that keep a push's layers.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(Blob::RELEASE_PERIOD.as_secs() / 6);
+/// After one lost request, the next one still arrives within [`Blob::RELEASE_PERIOD`].
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(Blob::RELEASE_PERIOD.as_secs() / 3);
 
 /// All images and files that the cluster stores.
