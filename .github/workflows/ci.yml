@@ -73,7 +73,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade tests build earlier releases from the history.
+          # The upgrade test builds the last release from the history.
           fetch-depth: 0
       - uses: ./.github/actions/rust
       - uses: mamba-org/setup-micromamba@v2

@@ -10,9 +10,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(["node.proto"], ["proto"])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("node.bin"), descriptors.encode_to_vec())?;
-    tonic_prost_build::configure()
-        .bytes(".orch.node.v1.LogLine.block")
-        .bytes(".orch.node.v1.LogText.text")
-        .compile_fds(descriptors)?;
+    tonic_prost_build::configure().compile_fds(descriptors)?;
     Ok(())
 }

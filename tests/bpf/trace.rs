@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use orch_core::ids::NetworkId;
-use orch_core::network::{
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::{
     Backend, DesiredNetwork, EncryptingHost, Family, Frontend, OverlayNetwork, Pool, Protocol,
     Subnet, Vni as CoreVni,
 };

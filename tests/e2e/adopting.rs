@@ -11,7 +11,7 @@ use orch_lab::story::stage::{SOON, Stage, ensure};
 use xtask_base::wait;
 
 use crate::guide::reader::Reader;
-use crate::harness::in_watched_lab;
+use crate::support::harness::in_watched_lab;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const FILES: [(&str, &str); 4] = [

@@ -13,7 +13,7 @@ use orch_lab::story::stage::{SOON, Stage};
 use serde_json::{Value, json};
 use xtask_base::wait;
 
-use crate::harness::{in_shared_swarm, refused};
+use crate::support::harness::{in_shared_swarm, refused};
 
 #[test]
 fn invalid_input_gets_a_clear_message_and_changes_nothing() -> Result<()> {

@@ -8,7 +8,7 @@ use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::Output;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// Commands for which `docker` and `orchctl` must have the same standard output and exit status.
 /// Their output does not depend on the time, and each can run twice with the same result.

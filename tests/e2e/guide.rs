@@ -23,8 +23,8 @@ use orch_lab::story::stage::{SOON, Stage};
 use regex::Regex;
 use xtask_base::{wait, workspace};
 
-use crate::faults::Fault;
-use crate::harness::{in_watched_lab, on_hosts};
+use crate::support::faults::Fault;
+use crate::support::harness::{in_watched_lab, on_hosts};
 use page::{Page, Step};
 use reader::Reader;
 

@@ -8,7 +8,7 @@ use orch_lab::lab;
 use orch_lab::story::stage::{Stage, contains};
 use serde_json::Value;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 pub fn orchctl_why_explains_waiting_tasks_and_orchctl_plan_predicts_changes(
     stage: &Stage,

@@ -8,8 +8,8 @@ use orch_lab::lab::{self, CLIENT, Daemon, Kind, Options, host, power};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::harness::{in_lab, in_lab_with};
+use crate::support::faults::Fault;
+use crate::support::harness::{in_lab, in_lab_with};
 
 fn engines(nodes: u8) -> Options {
     Options {

@@ -16,7 +16,7 @@ use serde_json::Value;
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 use access::{API_PORT, Access, METRICS_PORT};
 use prometheus::Prometheus;
 

@@ -11,7 +11,7 @@ use orch_lab::story::stage::{self, SOON, Stage};
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 const SOCKET: &str = "/var/run/docker.sock";
 /// The address of Prometheus on the host.

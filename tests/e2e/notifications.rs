@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use xtask_base::cmd::{Background, Cmd};
 use xtask_base::{ntfy, wait, workspace};
 
-use crate::group;
-use crate::harness::in_lab;
+use crate::support::group;
+use crate::support::harness::in_lab;
 
 /// It is in the URLs, and in the output of the task that crashes.
 const SECRET: &str = "swordfish";

@@ -21,7 +21,7 @@ use xtask_base::workspace;
 
 use self::browser::Browser;
 use self::http::{Answer, Server};
-use crate::harness::in_watched_lab;
+use crate::support::harness::in_watched_lab;
 
 const PORT: u16 = 9324;
 /// The number of browser tabs that may show one manager's page at a time.
@@ -281,9 +281,9 @@ impl Visit<'_> {
         let stranger = format!("other.example:{PORT}");
         let misled = self.page.send_as(&stranger, "GET /", &[], "")?;
         self.answers("a request for another name", &misled, 421)?;
-        let foreign = self.post_key(&self.link("page")?, &stranger)?;
+        let foreign = self.post_key(&self.link("ui")?, &stranger)?;
         self.answers("a login from another site", &foreign, 403)?;
-        let login = self.post_key(&self.link("page")?, &self.page.address())?;
+        let login = self.post_key(&self.link("ui")?, &self.page.address())?;
         self.answers("a login from the page itself", &login, 200)?;
 
         let token = login.json()?["token"].as_str().map(str::to_owned);

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use xtask_base::cmd::{Background, Cmd};
 use xtask_base::wait;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// The registry's address. By default, Docker Engine accepts a registry without TLS only at a
 /// loopback address.

@@ -3,8 +3,11 @@
 
 use anyhow::Result;
 
-use crate::harness::in_shared_swarm;
-use crate::{files, insight, modes, observability, remote, sdk, service_options};
+use crate::networking::{observability, service_options};
+use crate::security::remote;
+use crate::services::{files, modes};
+use crate::support::harness::in_shared_swarm;
+use crate::{insight, sdk};
 
 #[test]
 fn one_node_serves_remote_clients_the_sdk_and_hostnames() -> Result<()> {

@@ -17,8 +17,8 @@ use serde_json::json;
 use xtask_base::cmd::Cmd;
 use xtask_base::engines::Engine;
 
-use crate::group::{await_managers, leader};
-use crate::harness::in_lab;
+use crate::support::group::{await_managers, leader};
+use crate::support::harness::in_lab;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/shells");
 /// The two command-line clients, which must behave alike.

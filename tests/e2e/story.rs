@@ -4,8 +4,8 @@ use anyhow::Result;
 use orch_lab::lab::Options;
 use orch_lab::story::{self, BEFORE_NODE_FAILURE, STEPS};
 
-use crate::faults::Fault;
-use crate::harness::in_watched_lab;
+use crate::support::faults::Fault;
+use crate::support::harness::in_watched_lab;
 
 #[test]
 fn all_steps_of_the_demo_work() -> Result<()> {

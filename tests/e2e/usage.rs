@@ -7,7 +7,7 @@ use orch_lab::story::stage::SOON;
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 use crate::volumes::Operator;
 
 pub const MIB: u64 = 1 << 20;

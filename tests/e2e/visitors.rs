@@ -12,7 +12,7 @@ use xtask_base::cmd::Background;
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// Responds with `$STATUS` at `$LISTEN`.
 const SERVER: &str = r#"mkdir -p /www/cgi-bin; cd /www

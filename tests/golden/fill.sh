@@ -1,12 +1,13 @@
 #!/bin/sh
 # Makes a cluster of every kind of object on n1 of a lab, with n2. $1 is orchctl, $2 the folder for the
-# backup, $3 a script that adds what the first release did not have.
+# results, $3 a script that adds what the first release did not have.
 set -eu
 orchctl=$1 out=$2 new_objects=$3
 mkdir -p "$out"
 create() { docker service create --detach --quiet --no-resolve-image "$@" >/dev/null; }
 
-docker swarm init --advertise-addr 192.168.205.1 >/dev/null
+# The release before may have made the cluster.
+docker node ls >/dev/null 2>&1 || docker swarm init --advertise-addr 192.168.205.1 >/dev/null
 token=$(docker swarm join-token --quiet worker)
 for host in n2 n3; do
     DOCKER_HOST=unix:///run/orchd-lab/$host/orchd/docker.sock docker swarm join --token "$token" 192.168.205.1
@@ -73,5 +74,4 @@ docker service update --detach --quiet --limit-pids 60 names >/dev/null
 docker service rollback --detach --quiet names >/dev/null
 docker node rm --force n3
 if [ -e "$new_objects" ]; then . "$new_objects"; fi
-"$orchctl" swarm backup --quiet "$out/swarm.backup" >"$out/swarm.key"
 rm -r "$out/login"

@@ -4,7 +4,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use orch_lab::lab::{self, Daemon, Host, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self, Daemon, Host};
 use serde_json::Value;
 use xtask_base::wait::{self, secs};
 

@@ -22,6 +22,7 @@ mod mount;
 mod network;
 mod node;
 pub mod orch;
+pub mod release;
 mod service;
 mod task;
 pub mod web_ui;

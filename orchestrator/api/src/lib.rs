@@ -42,7 +42,7 @@ use orchd_node::sockets::Socket;
 use tokio_util::sync::CancellationToken;
 
 use context::Api;
-use handlers::events;
+use handlers::monitoring::events;
 use listeners::listening::Listening;
 use peers::{bulk, remote};
 use server::threads::Threads;
@@ -118,12 +118,12 @@ fn start_loops(api: &Api, shutdown: &CancellationToken) -> Loops {
     loops.keep(
         "volume deletions",
         api.clone(),
-        handlers::stacks::deletions::follow,
+        handlers::projects::stacks::deletions::follow,
     );
     loops.keep(
         "logs of removed services",
         api.clone(),
-        handlers::failed_logs::follow_removals,
+        handlers::workloads::failed_logs::follow_removals,
     );
     loops.keep("notifications", api.clone(), notify::follow);
     loops

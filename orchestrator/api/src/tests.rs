@@ -4,6 +4,7 @@ mod client;
 mod encryption;
 mod forwarded_ui;
 mod https;
+mod logs;
 mod networks;
 mod nonsense;
 mod problems;
@@ -131,6 +132,57 @@ async fn requests_for_managers_are_refused_with_advice_outside_a_swarm() {
         );
     }
     host.lifecycle.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn orchctl_of_another_release_changes_nothing_and_learns_which_side_to_upgrade() {
+    let host = Host::start().await;
+    let own = concat!("orchctl/", env!("CARGO_PKG_VERSION"));
+    for (agent, method, path, expected) in [
+        (
+            "orchctl/0.6.0",
+            "POST",
+            "/services/create",
+            "upgrade orchctl",
+        ),
+        (
+            "orchctl/0.6.0",
+            "DELETE",
+            "/containers/a",
+            "upgrade orchctl",
+        ),
+        (
+            "orchctl/99.0.0",
+            "DELETE",
+            "/services/a",
+            "upgrade the cluster",
+        ),
+        ("orchctl/0.6.0", "GET", "/nodes", "not a swarm manager"),
+        (
+            "orchctl/0.6.0",
+            "POST",
+            "/orch/swarm/backup",
+            "not a swarm manager",
+        ),
+        (own, "DELETE", "/services/a", "not a swarm manager"),
+        (
+            "Docker-Client/20.10.24",
+            "DELETE",
+            "/services/a",
+            "not a swarm manager",
+        ),
+    ] {
+        let request = Request::builder().method(method).uri(path);
+        let request = request.header("user-agent", agent);
+        let request = request.extension(version::ClientVersion(None));
+        let answer = host
+            .router
+            .clone()
+            .oneshot(request.body(Body::empty()).unwrap());
+        let body = answer.await.unwrap().into_body().collect().await.unwrap();
+        let text = String::from_utf8_lossy(&body.to_bytes()).into_owned();
+        assert!(text.contains(expected), "{agent} {path}: {text}");
+    }
 }
 
 #[tokio::test]

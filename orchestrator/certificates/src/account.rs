@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use instant_acme::{Account, CertificateIdentifier, Error, ExternalAccountKey, NewAccount};
-use orch_core::http::renewal::{Progress, Setback};
+use orch_core::networking::http::renewal::{Progress, Setback};
 use orch_core::objects::Content;
 use orch_core::objects::http::settings::{AcmeAccount, AcmeSettings};
 use rustls::pki_types::CertificateDer;

@@ -11,17 +11,14 @@ use futures_util::future::BoxFuture;
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
-use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use instant_acme::{
     Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
 };
-use orch_core::http::renewal::Setback;
+use orch_core::networking::http::renewal::Setback;
+use orchd_trust::https;
+use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
 
 use crate::worker::Failure;
 
@@ -30,23 +27,19 @@ const MAX_BODY: usize = 256 << 10;
 /// The wait after a rate limit that names none.
 const DEFAULT_WAIT: Duration = Duration::from_secs(3600);
 
-struct Https(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
+struct Https(https::Client<BodyWrapper<Bytes>>);
 
 /// A client that trusts these `roots`, or those of the system if there are none.
 pub fn builder(roots: &str) -> Result<AccountBuilder, Failure> {
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(CertificateDer::pem_slice_iter(roots.as_bytes()).flatten());
     let tls = match roots.is_empty() {
-        false => ClientConfig::builder().with_root_certificates(store),
-        true => ClientConfig::builder()
-            .with_native_roots()
-            .map_err(|error| {
-                Failure::interrupted(format!("{error}: install ca-certificates on every manager"))
-            })?,
+        false => https::trusting(store),
+        true => {
+            https::trusting_system().map_err(|error| Failure::interrupted(error.to_string()))?
+        }
     };
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
-    let client =
-        Client::builder(TokioExecutor::new()).build(connector.https_only().enable_http1().build());
+    let client = https::client(Some(tls));
     Ok(Account::builder_with_http(Box::new(Https(client))))
 }
 

@@ -1,7 +1,7 @@
 //! Gets and renews the certificates of the HTTP proxy, while this manager leads.
 //!
-//! [`orch_core::http::renewal`] decides what is due. Each job commits its progress, so it can be
-//! dropped at any point, and continued by the next leader.
+//! [`orch_core::networking::http::renewal`] decides what is due. Each job commits its progress, so
+//! it can be dropped at any point, and continued by the next leader.
 //!
 //! | Module | Subject |
 //! |---|---|
@@ -24,8 +24,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::http::certificates::Upkeep;
-use orch_core::http::renewal::{self, Action, Job, Progress};
+use orch_core::networking::http::certificates::Upkeep;
+use orch_core::networking::http::renewal::{self, Action, Job, Progress};
 use orch_core::objects::HostName;
 use orch_core::objects::http::certificate::Source;
 use orch_core::store::State;
@@ -68,7 +68,7 @@ async fn lead(shared: &Arc<Shared>) {
         drop(round);
         let is_relevant = |state: &State| {
             let before = std::mem::replace(&mut seen, state.clone());
-            orch_core::http::has_changed(&before, state)
+            orch_core::networking::http::has_changed(&before, state)
                 || state.changed_files(&before).next().is_some()
         };
         let changed = async { states.wait_for(is_relevant).await.is_ok() };

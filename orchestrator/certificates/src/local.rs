@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use orch_core::http::renewal::Setback;
-use orch_core::ids::FileId;
+use orch_core::base::ids::FileId;
+use orch_core::networking::http::renewal::Setback;
 use orch_core::objects::http::certificate::Leaf;
 use orchd_trust::pki::web;
 

@@ -1,10 +1,11 @@
-//! Probes the names of issued certificates. [`orch_core::http::names`] judges the results.
+//! Probes the names of issued certificates. [`orch_core::networking::http::names`] judges the
+//! results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use orch_core::http::names;
+use orch_core::networking::http::names;
 use orch_core::objects::HostName;
 use orch_core::objects::http::certificate::NameCheck;
 use orch_core::store::State;

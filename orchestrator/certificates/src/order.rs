@@ -7,7 +7,7 @@ use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder,
     Order, OrderStatus, RetryPolicy,
 };
-use orch_core::http::renewal::{Progress, Setback};
+use orch_core::networking::http::renewal::{Progress, Setback};
 use orch_core::objects::Content;
 use orch_core::objects::http::certificate::{self, Issuer, Leaf};
 use orchd_trust::pki::web;

@@ -11,14 +11,13 @@ use futures_util::future::join_all;
 use http::Request;
 use http::header::HOST;
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
-use orch_core::http::names::Found;
-use orch_core::http::proxy::CHALLENGE_PATH;
-use orch_core::http::renewal::{Progress, Setback};
-use orch_core::http::status::proxy_problem;
+use orch_core::networking::http::names::Found;
+use orch_core::networking::http::proxy::CHALLENGE_PATH;
+use orch_core::networking::http::renewal::{Progress, Setback};
+use orch_core::networking::http::status::proxy_problem;
 use orch_core::objects::Certificate;
 use orchd_cluster::manager::now;
+use orchd_trust::https;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::worker::{Failure, Worker};
@@ -119,10 +118,7 @@ async fn fetch(address: SocketAddr, name: &str, thumbprint: &str) -> anyhow::Res
     let token = format!("orchd-{:x}", rand::random::<u64>());
     let request = Request::get(format!("http://{address}{CHALLENGE_PATH}{token}"));
     let request = request.header(HOST, name).body(Empty::<Bytes>::new())?;
-    let response = Client::builder(TokioExecutor::new())
-        .build_http()
-        .request(request)
-        .await?;
+    let response = https::client(None).request(request).await?;
     ensure!(
         response.status().is_success(),
         "status {}",

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use orch_core::http::renewal::{self, Job, Progress, Setback};
+use orch_core::base::refusal::ControlError;
+use orch_core::networking::http::renewal::{self, Job, Progress, Setback};
 use orch_core::objects::{Certificate, HttpSettings};
-use orch_core::refusal::ControlError;
 use orchd_cluster::manager::{ManagerHandle, WriteError};
 use orchd_trust::pki::PkiError;
 use tokio::sync::Semaphore;

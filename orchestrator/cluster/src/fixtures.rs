@@ -1,8 +1,9 @@
 //! A small cluster state for the tests of this crate and of the crates that use it.
 #![allow(clippy::unwrap_used, reason = "a test that cannot begin has failed")]
 
-use orch_core::ids::{NetworkId, NodeId, ServiceId, TaskId};
-use orch_core::network::{Subnet, Vni};
+use orch_core::base::ids::{NetworkId, NodeId, ServiceId, TaskId};
+use orch_core::base::time::Timestamp;
+use orch_core::networking::network::{Subnet, Vni};
 use orch_core::objects::network::NetworkSpec;
 use orch_core::objects::service::{Endpoint, EndpointSpec, ServiceMode};
 use orch_core::objects::task::{
@@ -10,8 +11,7 @@ use orch_core::objects::task::{
 };
 use orch_core::objects::{Labels, Meta, Network, Service, ServiceSpec, SlotId, Task};
 use orch_core::store::{Change, State as Store};
-use orch_core::task_state::{DesiredState, TaskState};
-use orch_core::time::Timestamp;
+use orch_core::tasks::task_state::{DesiredState, TaskState};
 
 /// A replicated service with one task, at the second version of its spec.
 pub fn service(bits: u128, name: &str) -> Service {

@@ -1,7 +1,4 @@
 //! Why a task waits or has failed. Decisions use the [`Cause`], and people read its text.
-//!
-//! Releases before 0.5 store and report only the text, and decide by it. So the texts never change,
-//! and [`Cause::of_released`] is the one function that reads them.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +10,6 @@ const PULLING: &str = "pulling image: ";
 const UNHEALTHY: &str = "unhealthy container";
 const INTERRUPTED: &str = "Docker Engine stopped the container when it shut down";
 const OUT_OF_MEMORY: &str = ": the container ran out of memory";
-/// How the message of a task begins whose container the engine refuses to stop.
-pub const CANNOT_STOP: &str = "the engine cannot stop it";
 
 /// How many [prevented starts](Cause::is_start_prevented) in a row a replica gets, whatever its
 /// restart policy. The engine reports a transient fault just as it does an unknown user.
@@ -132,37 +127,6 @@ impl Cause {
             Self::Unhealthy | Self::Exited | Self::OutOfMemory | Self::Interrupted
         )
     }
-
-    /// The cause of a status that an older release has written or reported. `state` is Docker's
-    /// name for the task's state.
-    pub fn of_released(state: &str, message: &str, error: &str) -> Option<Self> {
-        let has_failed = matches!(state, "failed" | "rejected");
-        Some(match error {
-            "" if state != "preparing" => return None,
-            "" if message.starts_with(PULLING) => Self::Pulling,
-            "" if message.starts_with("fetching ") || message == "loading image" => Self::Fetching,
-            "" => return None,
-            UNHEALTHY if message == "starting" => Self::NeverHealthy,
-            UNHEALTHY => Self::Unhealthy,
-            _ if error.ends_with(INTERRUPTED) => Self::Interrupted,
-            _ if has_failed && error.contains(OUT_OF_MEMORY) => Self::OutOfMemory,
-            _ if has_failed && is_about_full_disk(error) => Self::DiskFull,
-            _ if state == "failed" && message != "starting" => Self::Exited,
-            _ if has_failed => Self::NotStarted,
-            _ if error.starts_with(WAITS_FOR_RECOVERY) => Self::WaitsForRecovery,
-            _ if error.starts_with(WAITS_FOR_ROOM) => Self::WaitsForRoom,
-            _ if error.contains(REFUSED_BY_TARGET) => Self::RefusedByTarget,
-            _ if error.starts_with(WAITS_FOR_VOLUME) => Self::WaitsForVolume,
-            // The API shows the warning of a running task as its error.
-            _ if state == "running" => return None,
-            _ => Self::Unschedulable,
-        })
-    }
-
-    /// Whether the message of an older release says that the engine refuses to stop the container.
-    pub fn released_cannot_stop(message: &str) -> bool {
-        message.starts_with(CANNOT_STOP)
-    }
 }
 
 impl Problem {
@@ -245,47 +209,40 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_as_released_and_lead_back_to_their_cause() {
+    fn errors_have_their_documented_texts() {
         let killed = "task: non-zero exit (137)";
         #[rustfmt::skip]
         let cases = [
-            ("pending", "", Cause::Unschedulable.with("no suitable node"), "no suitable node"),
-            ("pending", "", Cause::WaitsForRecovery.with("(n1): down"),
+            (Cause::Unschedulable.with("no suitable node"), "no suitable node"),
+            (Cause::WaitsForRecovery.with("(n1): down"),
                 "waiting for the node with its data (n1): down"),
-            ("pending", "", Cause::WaitsForRoom.with("(n1): full"),
+            (Cause::WaitsForRoom.with("(n1): full"),
                 "waiting for room on the node with its data (n1): full"),
-            ("pending", "", Cause::WaitsForVolume.with("db: lost"), "waiting for volume db: lost"),
-            ("pending", "", Problem::refused_by_target("db", "full"),
+            (Cause::WaitsForVolume.with("db: lost"), "waiting for volume db: lost"),
+            (Problem::refused_by_target("db", "full"),
                 "waiting for volume db: the target of its move refuses the task: full"),
-            ("rejected", "preparing", Problem::not_started("No such image"), "No such image"),
-            ("failed", "starting", Problem::not_started("no such file"), "no such file"),
-            ("rejected", "preparing", Problem::not_started("No space left on device"),
+            (Problem::not_started("No such image"), "No such image"),
+            (Problem::not_started("no such file"), "no such file"),
+            (Problem::not_started("No space left on device"),
                 "No space left on device"),
-            ("starting", "starting", Cause::NeverHealthy.with(""), "unhealthy container"),
-            ("failed", "started", Cause::Unhealthy.with(""), "unhealthy container"),
-            ("failed", "started", exit(|_| ()), killed),
-            ("failed", "started", exit(|exit| exit.is_out_of_memory = true),
+            (Cause::NeverHealthy.with(""), "unhealthy container"),
+            (Cause::Unhealthy.with(""), "unhealthy container"),
+            (exit(|_| ()), killed),
+            (exit(|exit| exit.is_out_of_memory = true),
                 &format!("{killed}: the container ran out of memory")),
-            ("failed", "started", exit(|exit| exit.is_interrupted = true),
+            (exit(|exit| exit.is_interrupted = true),
                 &format!("{killed}: Docker Engine stopped the container when it shut down")),
         ];
-        for (state, message, problem, released) in cases {
-            assert_eq!(problem.text, released);
-            let derived = Cause::of_released(state, message, released);
-            assert_eq!(derived, Some(problem.cause), "{released}");
+        for (problem, text) in cases {
+            assert_eq!(problem.text, text);
         }
     }
 
     #[test]
-    fn progress_is_in_the_message_and_routine_has_no_cause() {
+    fn progress_has_a_detail_and_success_is_no_problem() {
         let pulling = Cause::Pulling.with("40 %").text;
         assert_eq!(pulling, "pulling image: 40 %");
         assert_eq!(Cause::Pulling.detail(&pulling), "40 %");
-        let derived = |state, message| Cause::of_released(state, message, "");
-        assert_eq!(derived("preparing", &pulling), Some(Cause::Pulling));
-        assert_eq!(derived("preparing", "loading image"), Some(Cause::Fetching));
-        assert_eq!(derived("preparing", "preparing"), None);
-        assert_eq!(derived("running", "started"), None);
         assert_eq!(Problem::of_exit(&Exit::with_code(0)), None);
     }
 }

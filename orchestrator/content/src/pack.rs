@@ -1,6 +1,6 @@
 //! Packs a directory or a file into a tar archive that depends only on names, contents, modes and
 //! owners. Times and hard links are left out, so that a fresh checkout has the same digest, unless
-//! the files may be data.
+//! the files may be data. The [`Packer`] also writes the exact archives of `cp`.
 
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
@@ -27,7 +27,19 @@ pub const SINGLE_FILE: &str = "file";
 #[derive(Debug, Clone, Default)]
 pub struct Tree {
     entries: Vec<Entry>,
-    is_data: bool,
+    kept: Kept,
+}
+
+/// What an archive keeps of its files.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Kept {
+    /// Names, contents, modes and owners.
+    #[default]
+    Content,
+    /// Also hard links, and modification times to the second.
+    TimesAndLinks,
+    /// Also capabilities, like `docker cp`.
+    Everything,
 }
 
 #[derive(Debug, Clone)]
@@ -125,7 +137,7 @@ impl Tree {
     /// Makes its archive keep hard links, and modification times to the second.
     #[must_use]
     pub fn with_times_and_links(mut self) -> Self {
-        self.is_data = true;
+        self.kept = Kept::TimesAndLinks;
         self
     }
 
@@ -152,7 +164,7 @@ impl Tree {
         }
         let plain = Self {
             entries,
-            is_data: false,
+            kept: Kept::Content,
         };
         Ok(plain.blob()?.digest)
     }
@@ -166,58 +178,102 @@ impl Tree {
 
     /// Writes its archive.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut archive = tar::Builder::new(out);
-        let mut first_names = HashMap::new();
+        let mut packer = Packer::new(out, self.kept);
         for entry in &self.entries {
-            let (mut header, file) = (Header::new_gnu(), &entry.metadata);
-            let mut first_name = &entry.name;
-            if self.is_data {
-                // 0 stands for no time.
-                header.set_mtime(file.mtime().max(1).unsigned_abs());
-                if file.is_file() && file.nlink() > 1 {
-                    first_name = *first_names
-                        .entry((file.dev(), file.ino()))
-                        .or_insert(first_name);
-                }
-            }
-            entry
-                .append_to(&mut archive, header, first_name)
-                .map_err(at(&entry.path))?;
+            packer.append(entry).map_err(at(&entry.path))?;
         }
-        archive.finish()
+        packer.finish().map(drop)
     }
 }
 
-impl Entry {
-    /// It becomes a hard link unless `first_name` is its own.
-    fn append_to(
-        &self,
-        archive: &mut tar::Builder<&mut dyn Write>,
-        mut header: Header,
-        first_name: &Path,
-    ) -> io::Result<()> {
-        header.set_mode(self.access.mode);
-        header.set_uid(self.access.uid.into());
-        header.set_gid(self.access.gid.into());
+/// Writes files, directories and symbolic links as a tar archive.
+pub struct Packer<W: Write> {
+    archive: tar::Builder<W>,
+    kept: Kept,
+    /// The first name in the archive of each file with several names, by device and inode.
+    first_names: HashMap<(u64, u64), PathBuf>,
+}
+
+impl<W: Write> Packer<W> {
+    /// Begins an archive.
+    pub fn new(out: W, kept: Kept) -> Self {
+        Self {
+            archive: tar::Builder::new(out),
+            kept,
+            first_names: HashMap::new(),
+        }
+    }
+
+    /// Adds what is at `path` as `name`; a directory without its content.
+    pub fn add(&mut self, path: &Path, name: &Path, metadata: Metadata) -> io::Result<()> {
+        self.append(&Entry {
+            path: path.to_owned(),
+            name: name.to_owned(),
+            access: Access::of(&metadata),
+            metadata,
+        })
+    }
+
+    /// Ends the archive.
+    pub fn finish(self) -> io::Result<W> {
+        self.archive.into_inner()
+    }
+
+    fn append(&mut self, entry: &Entry) -> io::Result<()> {
+        let (mut header, file, name) = (Header::new_gnu(), &entry.metadata, &entry.name);
+        match self.kept {
+            Kept::Content => {}
+            // 0 stands for no time.
+            Kept::TimesAndLinks => header.set_mtime(file.mtime().max(1).unsigned_abs()),
+            Kept::Everything => header.set_metadata(file),
+        }
+        header.set_mode(entry.access.mode);
+        header.set_uid(entry.access.uid.into());
+        header.set_gid(entry.access.gid.into());
         header.set_size(0);
-        if self.metadata.is_dir() {
+        let archive = &mut self.archive;
+        if file.is_dir() {
             header.set_entry_type(EntryType::Directory);
-            return archive.append_data(&mut header, &self.name, io::empty());
+            return archive.append_data(&mut header, name, io::empty());
         }
-        if self.metadata.is_symlink() {
+        if file.is_symlink() {
             header.set_entry_type(EntryType::Symlink);
-            return archive.append_link(&mut header, &self.name, fs::read_link(&self.path)?);
+            return archive.append_link(&mut header, name, fs::read_link(&entry.path)?);
         }
-        if first_name != self.name {
-            header.set_entry_type(EntryType::Link);
-            return archive.append_link(&mut header, &self.name, first_name);
+        if self.kept != Kept::Content && file.nlink() > 1 {
+            let first = self.first_names.entry((file.dev(), file.ino()));
+            let first = first.or_insert_with(|| name.clone());
+            if first != name {
+                header.set_entry_type(EntryType::Link);
+                return archive.append_link(&mut header, name, first);
+            }
         }
-        header.set_size(self.metadata.len());
-        let mut content = File::open(&self.path)?.take(self.metadata.len());
-        archive.append_data(&mut header, &self.name, &mut content)?;
+        // A file that grows meanwhile is cut at this length.
+        header.set_size(file.len());
+        let mut content = File::open(&entry.path)?.take(file.len());
+        if self.kept == Kept::Everything
+            && let Some(capabilities) = capabilities(content.get_ref())
+        {
+            let record = ("SCHILY.xattr.security.capability", &capabilities[..]);
+            archive.append_pax_extensions([record])?;
+        }
+        archive.append_data(&mut header, name, &mut content)?;
         match content.limit() {
             0 => Ok(()),
             _ => Err(io::Error::other("it changed while it was read")),
         }
     }
+}
+
+/// A file's capabilities, the only extended attribute that `docker cp` copies.
+fn capabilities(file: &File) -> Option<Vec<u8>> {
+    /// The place of the revision in `vfs_cap_data`, and the sizes of revisions 2 and 3.
+    const REVISION: usize = 3;
+    const SIZE_2: usize = 20;
+    const SIZE_3: usize = 24;
+    let mut value = [0; SIZE_3];
+    let size = rustix::fs::fgetxattr(file, "security.capability", &mut value[..]).ok()?;
+    // Revision 3 adds the root of a user namespace, which means nothing in the container.
+    value[REVISION] = value[REVISION].min(2);
+    Some(value[..size.min(SIZE_2)].to_vec())
 }

@@ -200,7 +200,7 @@ fn every_kind_of_write_is_noticed_but_no_mount_point() {
 }
 
 #[test]
-fn update_keeps_empty_files_and_modes_also_with_the_record_of_an_earlier_release() {
+fn update_keeps_empty_files_and_modes_also_if_the_record_had_no_details() {
     let project = Project::with(&[("key", "1")]);
     let (local, volume) = (&project.local, &project.volume);
     let chmod = |path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();

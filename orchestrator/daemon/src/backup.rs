@@ -4,14 +4,13 @@
 //! "orchd swarm backup\n" | format, u32 | SHA-256 of the rest | sealed MessagePack of Backup
 //! ```
 //!
-//! The format is the cluster's level, because an orchd of a lower level would lose some of the
+//! The format is the level of the orchd that wrote it, because an older one would lose some of the
 //! state. Numbers are big-endian. The module owns the format; it must not know what the state is
 //! used for.
 
-use orch_core::codec::{Decode as _, Encode as _};
-use orch_core::level::Level;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::level::Level;
 use orch_core::store::{DatedState, State};
-use orch_core::time::Timestamp;
 use orchd_trust::seal::UnlockKey;
 use sha2::{Digest, Sha256};
 
@@ -71,25 +70,24 @@ impl Backup {
         let unwritten = |e: String| BackupError::Unwritten(e);
         let Self { taken_at, state } = self.clone();
         let content = DatedState { taken_at, state };
-        let plain = content.to_bytes().map_err(|e| unwritten(e.to_string()))?;
+        let plain = content.encode().map_err(|e| unwritten(e.to_string()))?;
         let sealed = key.seal(MAGIC, &plain);
         let sealed = sealed.map_err(|e| unwritten(e.to_string()))?;
         let digest = Sha256::digest(&sealed);
-        let format = self.state.level().0;
-        Ok([MAGIC, &format.to_be_bytes(), &digest, &sealed].concat())
+        Ok([MAGIC, &NEWEST.to_be_bytes(), &digest, &sealed].concat())
     }
 
     /// Reads a file.
     pub fn open(file: &[u8], key: &UnlockKey) -> Result<Self, BackupError> {
-        let plain = unseal(file, key)?;
+        let (format, plain) = unseal(file, key)?;
         let DatedState { taken_at, state } =
-            DatedState::from_bytes(&plain).map_err(|_| BackupError::Damaged)?;
+            DatedState::decode(&plain, format).map_err(|_| BackupError::Damaged)?;
         Ok(Self { taken_at, state })
     }
 }
 
-/// Checks and opens a file, and returns its MessagePack.
-pub(super) fn unseal(file: &[u8], key: &UnlockKey) -> Result<Vec<u8>, BackupError> {
+/// Checks and opens a file, and returns its format and its MessagePack.
+pub(super) fn unseal(file: &[u8], key: &UnlockKey) -> Result<(Level, Vec<u8>), BackupError> {
     let rest = file.strip_prefix(MAGIC).ok_or(BackupError::Foreign)?;
     let (format, rest) = rest.split_first_chunk().ok_or(BackupError::Damaged)?;
     let format = u32::from_be_bytes(*format);
@@ -100,7 +98,8 @@ pub(super) fn unseal(file: &[u8], key: &UnlockKey) -> Result<Vec<u8>, BackupErro
     if Sha256::digest(sealed).as_slice() != digest {
         return Err(BackupError::Damaged);
     }
-    key.open(MAGIC, sealed).map_err(|_| BackupError::WrongKey)
+    let plain = key.open(MAGIC, sealed).map_err(|_| BackupError::WrongKey)?;
+    Ok((Level(format), plain))
 }
 
 #[cfg(test)]

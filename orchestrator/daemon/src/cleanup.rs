@@ -26,7 +26,8 @@ pub async fn clean_up(options: &Options) -> anyhow::Result<()> {
     driver.dismiss();
     let serving = tokio::spawn(plugin::serve(driver, sockets));
     let node = member.as_ref().map(|member| &member.node_id);
-    let cleaned = agent::cleanup(options, node).await;
+    let owner = orchd_node::migrate::unconverted_owner(options);
+    let cleaned = agent::cleanup(options, node.or(owner.as_ref())).await;
     serving.abort();
     // Its socket is removed when it has ended.
     drop(serving.await);

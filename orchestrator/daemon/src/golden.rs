@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use orch_core::objects::operation::OperationKind;
+use orch_core::objects::sleep::SleepPhase;
 use orch_core::store::State;
 use orchd_cluster::raft::{Raft, SoleManager, Storage};
 use orchd_trust::seal::UnlockKey;
@@ -16,7 +18,9 @@ use crate::StateDir;
 use crate::backup::{Backup, unseal};
 
 /// The commits of all releases.
-const RELEASES: [&str; 5] = ["f15e996", "b183286", "da33f5c5", "62a85642", "a1800206"];
+const RELEASES: [&str; 6] = [
+    "f15e996", "b183286", "da33f5c5", "62a85642", "a1800206", "9c00a3b6",
+];
 
 /// A file of a release.
 fn golden(release: &str, name: &str) -> PathBuf {
@@ -34,13 +38,17 @@ fn state_folder(release: &str) -> tempfile::TempDir {
     folder
 }
 
-/// Asserts that everything old is written again: objects may only have got more fields.
+/// Asserts that everything old is written again: objects may only have got more fields, or
+/// have been migrated.
 fn assert_kept(old: &Value, new: &Value, place: &str) {
     match (old, new) {
-        (Value::Map(old), Value::Map(new)) => {
+        (Value::Map(old), Value::Map(fields)) => {
             for (name, value) in old {
                 let place = format!("{place}/{name}");
-                let found = new.iter().find(|(known, _)| known == name);
+                if is_migrated(&place, value, new) {
+                    continue;
+                }
+                let found = fields.iter().find(|(known, _)| known == name);
                 let (_, found) = found.unwrap_or_else(|| panic!("{place} is lost"));
                 assert_kept(value, found, &place);
             }
@@ -54,6 +62,17 @@ fn assert_kept(old: &Value, new: &Value, place: &str) {
     }
 }
 
+/// Whether the field at `place` is one that a migration changes, and its `object` has the result.
+fn is_migrated(place: &str, old: &Value, object: &Value) -> bool {
+    if place.contains(r#"/"operations"/"#) && place.ends_with(r#"/"cluster""#) {
+        return object["cluster"].is_nil() && object["writer"]["cluster"] == *old;
+    }
+    if place.ends_with(r#"/"takeover""#) {
+        return object["takes_over"] == true.into() && object["replaces"]["reason"] == *old;
+    }
+    place == r#"/"state"/"cluster"/"level""# && object["level"] == 6.into()
+}
+
 fn backup(release: &str) -> Backup {
     let key: UnlockKey = fs::read_to_string(golden(release, "swarm.key"))
         .unwrap()
@@ -63,8 +82,8 @@ fn backup(release: &str) -> Backup {
     let file = fs::read(golden(release, "swarm.backup")).unwrap();
     let backup = Backup::open(&file, &key).unwrap();
     let value = |bytes: &[u8]| rmp_serde::from_slice::<Value>(bytes).unwrap();
-    let again = unseal(&backup.seal(&key).unwrap(), &key).unwrap();
-    assert_kept(&value(&unseal(&file, &key).unwrap()), &value(&again), "");
+    let again = unseal(&backup.seal(&key).unwrap(), &key).unwrap().1;
+    assert_kept(&value(&unseal(&file, &key).unwrap().1), &value(&again), "");
     backup
 }
 
@@ -76,6 +95,7 @@ fn backup_of_each_release_is_read_with_every_object_and_field() {
         [2, 10, 4, 2],
         [2, 17, 5, 3],
         [2, 22, 8, 7],
+        [2, 35, 14, 23],
     ];
     for (release, expected) in RELEASES.into_iter().zip(expected) {
         let state = backup(release).state;
@@ -102,6 +122,9 @@ fn backup_of_the_fourth_release_has_each_kind_that_is_new_in_it() {
     assert!(state.claims().count() > 0 && state.stats().count() > 0);
     let volume = state.volume(&"db".to_owned()).unwrap();
     assert!(volume.old_copies.len() >= 2 && volume.backups.last.is_some());
+    let lineage = volume.lineage().unwrap();
+    let mut old_copies = volume.old_copies.iter();
+    assert!(old_copies.all(|old| lineage.supersedes(&old.id, 0)));
 }
 
 #[test]
@@ -117,6 +140,72 @@ fn backup_of_the_fifth_release_has_each_kind_that_is_new_in_it() {
     assert_eq!(volume("moving").queue.len(), 1);
     let projects = ["stopped_data", "sleeping_data", "removed_data"];
     assert_eq!(projects.map(|name| volume(name).users.len()), [1, 1, 0]);
+}
+
+#[test]
+fn backup_of_the_sixth_release_has_projects_in_each_state() {
+    let state = backup("9c00a3b6").state;
+    let record = |name: &str| &state.stack(&name.to_owned()).unwrap().record;
+    let stopped = |name| Vec::from_iter(record(name).services.values().map(|of| of.is_stopped));
+    assert_eq!(stopped("notes"), [false, false]);
+    assert_eq!(stopped("notes-stopped"), [true, true]);
+    let sleep = state.sleep_group(&"notes-asleep".to_owned()).unwrap();
+    assert_eq!(sleep.phase, SleepPhase::Asleep);
+    let branch = record("notes-branch").branch.as_ref().unwrap();
+    assert_eq!(branch.copies.len(), 2);
+    let removed = record("notes-removed");
+    assert!(removed.services.is_empty() && removed.removed.mounts.len() == 2);
+
+    // Only a command of 0.6.0 brings the dependencies.
+    let dependencies = |name, service: &str| record(name).services[service].dependencies.as_ref();
+    assert_eq!(dependencies("notes", "notes_app").unwrap().len(), 1);
+    assert!(dependencies("legacy", "legacy_app").is_none());
+
+    for project in [
+        "legacy",
+        "notes",
+        "notes-stopped",
+        "notes-asleep",
+        "notes-branch",
+        "notes-removed",
+    ] {
+        // A named volume, an anonymous one, and a directory that a task has written to.
+        for data in ["data", "db_cache-4f7cfe6f_1", "uploads-9ba88c41"] {
+            let name = format!("{project}_{data}");
+            assert!(record(project).volumes.contains_key(&name), "{name}");
+            assert!(state.volume(&name).unwrap().current.is_some(), "{name}");
+        }
+    }
+}
+
+#[test]
+fn backup_of_the_sixth_release_has_a_history_and_a_restore_that_can_be_undone() {
+    let state = backup("9c00a3b6").state;
+    let history = state.history_entries().filter(|of| of.key.stack == "notes");
+    let can_return = Vec::from_iter(history.map(|entry| entry.is_way_back()));
+    assert_eq!(can_return, [true, false, true]);
+    let notes = state.stack(&"notes".to_owned()).unwrap();
+    let restore = notes.last_restore.as_ref().unwrap();
+    assert_eq!(restore.copies.values().flatten().count(), 3);
+    assert_eq!(restore.deployment.as_ref().unwrap().specs.len(), 2);
+}
+
+#[test]
+fn backup_of_the_sixth_release_has_its_unfinished_work() {
+    let state = backup("9c00a3b6").state;
+    let volume = state.volume(&"queued".to_owned()).unwrap();
+    let operation = state.operation(volume.operation.as_ref().unwrap()).unwrap();
+    assert_eq!(operation.kind(), OperationKind::Move);
+    let queue = Vec::from_iter(volume.queue.iter().map(|queued| queued.request.kind()));
+    assert_eq!(queue, [OperationKind::Restore]);
+
+    let plans = Vec::from_iter(state.stack_plans().filter(|of| !of.plan.has_ended()));
+    assert_eq!(
+        Vec::from_iter(plans.iter().map(|of| &of.stack)),
+        ["unfinished"]
+    );
+    let input = state.plan_input(&plans[0].id).unwrap();
+    assert!(input.services.contains_key("unfinished_app"));
 }
 
 #[test]
@@ -140,30 +229,71 @@ async fn raft_log_of_each_release_restores_its_state() {
     }
 }
 
-async fn log_leads_to_the_state_of_its_time(release: &str) {
-    let folder = state_folder(release);
-    let mut dir = StateDir::open(folder.path()).unwrap();
+#[tokio::test]
+async fn entries_that_only_the_journal_has_are_replayed() {
+    let has_last_config = |state: State| state.files().any(|file| file.spec.name == "journaled");
+    let whole = state_folder("9c00a3b6");
+    assert!(has_last_config(replay(whole.path()).await.state));
+    let without = state_folder("9c00a3b6");
+    fs::remove_file(without.path().join("raft/journal")).unwrap();
+    fs::remove_file(without.path().join("raft/applied")).unwrap();
+    assert!(!has_last_config(replay(without.path()).await.state));
+}
+
+/// What a manager reads from its Raft log.
+struct Replayed {
+    /// The version of the state in the snapshot.
+    snapshot: u64,
+    state: State,
+}
+
+async fn replay(folder: &Path) -> Replayed {
+    let mut dir = StateDir::open(folder).unwrap();
     dir.read_seal(None).unwrap();
     let storage = Storage::open(&dir.raft(), dir.seal().unwrap()).unwrap();
     let snapshot = storage.state().borrow().version();
-    assert!(snapshot > 1, "there is a snapshot");
     let (tick, stop) = (Duration::from_millis(10), CancellationToken::new());
     let (raft, task) = Raft::start(storage, SoleManager, tick, stop.clone()).unwrap();
-    let read = raft.read().await.unwrap();
+    let state = raft.read().await.unwrap();
+    stop.cancel();
+    task.await.unwrap().unwrap();
+    Replayed { snapshot, state }
+}
+
+async fn log_leads_to_the_state_of_its_time(release: &str) {
+    let folder = state_folder(release);
+    let Replayed { snapshot, state } = replay(folder.path()).await;
+    assert!(snapshot > 1, "there is a snapshot");
     let kept = backup(release).state;
     assert!(kept.version() > snapshot, "entries follow the snapshot");
     // Tasks continued to change after the backup.
-    let same = |one: &State, other: &State| {
-        one.cluster() == other.cluster()
-            && one.networks().eq(other.networks())
-            && one.files().eq(other.files())
-            && one.nodes().eq(other.nodes())
-            && one
-                .services()
-                .map(|s| &s.spec)
-                .eq(other.services().map(|s| &s.spec))
+    let comparable = |state: &State| {
+        let bytes = rmp_serde::to_vec_named(&(
+            state.cluster(),
+            Vec::from_iter(state.networks()),
+            Vec::from_iter(state.files()),
+            Vec::from_iter(state.nodes()),
+            Vec::from_iter(state.services().map(|service| &service.spec)),
+        ));
+        let mut value: Value = rmp_serde::from_slice(&bytes.unwrap()).unwrap();
+        forget_settings_versions(&mut value);
+        value
     };
-    assert!(same(&read, &kept), "{read:#?}\n{kept:#?}");
-    stop.cancel();
-    task.await.unwrap().unwrap();
+    assert!(
+        comparable(&state) == comparable(&kept),
+        "{state:#?}
+{kept:#?}"
+    );
+}
+
+/// They are not in entries, but derived when one is applied, and no release did that at level 1.
+fn forget_settings_versions(value: &mut Value) {
+    if let Value::Map(fields) = value {
+        fields.retain(|(name, _)| name.as_str() != Some("settings_version"));
+        fields
+            .iter_mut()
+            .for_each(|(_, it)| forget_settings_versions(it));
+    } else if let Value::Array(elements) = value {
+        elements.iter_mut().for_each(forget_settings_versions);
+    }
 }

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::node::NodeDescription;
 use orch_dataplane::DataAddress;
 use orchd_node::agent::{self, AgentContext};
@@ -82,7 +82,10 @@ impl Host for ThisHost {
     }
 
     fn clean_up<'a>(&'a self, node: Option<&'a NodeId>) -> Work<'a, anyhow::Result<()>> {
-        Box::pin(agent::cleanup(&self.options, node))
+        Box::pin(async move {
+            let owner = orchd_node::migrate::unconverted_owner(&self.options);
+            agent::cleanup(&self.options, node.or(owner.as_ref())).await
+        })
     }
 
     fn shortage(&self) -> Option<String> {

@@ -36,7 +36,7 @@ impl Joining {
             .addresses
             .find(&interfaces, Some(admission.manager()))?;
         let source = terms.source.as_ref();
-        nat::check_join(addresses.data_address(), source, terms.level)?;
+        nat::check_join(addresses.data_address(), source)?;
         let warning = source
             .filter(|source| source.address != addresses.advertise.ip())
             .and_then(|source| nat::join_warning(addresses.data_path, source, &interfaces));

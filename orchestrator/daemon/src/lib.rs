@@ -29,8 +29,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use orch_core::base::ids::NodeId;
 use orch_core::control::{ControlError, Origin};
-use orch_core::ids::NodeId;
 use orch_core::objects::cluster::RootCa;
 use orch_core::objects::node::{Availability, Role};
 use orch_core::objects::{ClusterSpec, Network};

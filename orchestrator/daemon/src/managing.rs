@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use orch_core::dispatch::Claimant;
+use orch_core::cluster::dispatch::Claimant;
 use orchd_cluster::manager::hosts::{AskHosts, Outcome, Probes};
 use orchd_cluster::manager::{self, ManagerAddresses};
 use orchd_cluster::raft::{Raft, Storage};

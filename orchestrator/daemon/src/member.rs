@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::node::Role;
 use orchd_cluster::rpc::control::Control;
 use orchd_link::renewal::Renewer;
@@ -37,7 +37,8 @@ pub(super) struct Running {
     pub unmanaged: Option<String>,
     /// The manager's part needs another place in the raft group, with an empty log.
     log_is_useless: bool,
-    /// The manager's part has failed because the disk was full. It waits until there is room.
+    /// The manager's part has failed because the disk was full. It waits until there is room,
+    /// unless it is the only one: that needs none to answer reads.
     lacks_room: bool,
     /// The same manager, for the node's part.
     local: watch::Sender<Option<Arc<dyn Manager>>>,
@@ -135,6 +136,7 @@ impl Running {
         credentials: watch::Receiver<Arc<Credentials>>,
     ) {
         if self.lacks_room
+            && !membership.is_sole_manager()
             && let Some(shortage) = self.context.host.shortage()
         {
             self.unmanaged = Some(shortage);
@@ -221,7 +223,8 @@ impl Running {
         membership: &StoredMembership,
         credentials: watch::Sender<Arc<Credentials>>,
     ) -> Result<(), LifecycleError> {
-        let seal = dir.seal()?;
+        let (seal, id) = (dir.seal()?, &membership.node_id);
+        orchd_node::migrate::saved_assignment(&self.context.options, id, seal).map_err(failed)?;
         let data_path = membership.addresses.data_address();
         let (host, trusting) = (Arc::clone(&self.context.host), credentials.subscribe());
         let config = LinkConfig {
@@ -231,7 +234,7 @@ impl Running {
             local: self.local.subscribe(),
             tick: self.context.options.tick,
             partial_description: agent::describe_orchd(&self.context.options, data_path),
-            saved: agent::saved_assignment(&self.context.options, &membership.node_id, seal),
+            saved: agent::saved_assignment(&self.context.options, id, seal),
             describe: move || {
                 let (host, trusting) = (Arc::clone(&host), trusting.clone());
                 async move {

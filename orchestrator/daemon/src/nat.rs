@@ -9,8 +9,7 @@ mod tests;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::Ipv4Net;
-use orch_core::dispatch::Assignment;
-use orch_core::level::Level;
+use orch_core::cluster::dispatch::Assignment;
 use orch_dataplane::DataAddress;
 use orchd_link::PORT;
 use orchd_link::admission::Source;
@@ -112,26 +111,12 @@ pub(super) fn check_unconfirmed(own: DataAddress, listen: IpAddr) -> Result<(), 
     Ok(())
 }
 
-/// Below level 6, users may still downgrade to an orchd that cannot run behind NAT.
-fn check_level(public: IpAddr, level: Option<Level>) -> Result<(), LifecycleError> {
-    if level >= Some(Level::SIXTH) {
-        return Ok(());
-    }
-    let reason = "a node behind NAT needs orchd 0.6.0 or newer on all nodes. Upgrade them first";
-    Err(foreign(public, reason))
-}
-
 /// Refuses a join from behind NAT unless the manager confirms the public address.
-pub(super) fn check_join(
-    own: DataAddress,
-    source: Option<&Source>,
-    level: Option<Level>,
-) -> Result<(), LifecycleError> {
+pub(super) fn check_join(own: DataAddress, source: Option<&Source>) -> Result<(), LifecycleError> {
     if own.private.is_none() {
         return Ok(());
     }
     let public = own.advertised;
-    check_level(public, level)?;
     let reason = match source {
         None => "the manager does not say where it sees this host".to_owned(),
         Some(Source { address, .. }) if *address != public => format!(
@@ -156,7 +141,6 @@ pub(super) fn check_move(
         return Ok(());
     }
     let (public, network) = (wanted.advertised, &assignment.network);
-    check_level(public, assignment.level)?;
     if public != current && network.peers.contains(&public) && !network.down.contains(&public) {
         return Err(foreign(
             public,

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use orch_core::ids::{ClusterId, NodeId};
+use orch_core::base::ids::{ClusterId, NodeId};
 use orch_core::objects::node::Role;
 use orchd_cluster::raft::Raft;
 use orchd_trust::durable;
@@ -129,6 +129,11 @@ impl StoredMembership {
         let others = self.managers.iter().filter(|(id, _)| *id != self.node_id);
         let mut others = others.map(|(_, address)| *address).chain(self.joined_at);
         others.find(|address| !address.ip().is_loopback())
+    }
+
+    /// Whether this node is known to be the only manager.
+    pub fn is_sole_manager(&self) -> bool {
+        matches!(&self.managers[..], [(id, _)] if *id == self.node_id)
     }
 
     /// The addresses of the other managers.

@@ -12,9 +12,9 @@ use std::error::Error;
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr};
 
-use orch_core::ids::NetworkId;
-use orch_core::network::policy::{Identity, Owner};
-use orch_core::network::{
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::policy::{Identity, Owner};
+use orch_core::networking::network::{
     Backend, DesiredNetwork, Frontend, OverlayNetwork, Pool, Protocol, Subnet, Until, Vni,
 };
 use orch_core::objects::ServiceOptions;

@@ -7,8 +7,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use orch_core::network::policy::Identity;
-use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::networking::network::policy::Identity;
+use orch_core::networking::network::{DesiredNetwork, Vni};
 
 use crate::error::Error;
 

@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::thread;
 
-use orch_core::network::{DesiredNetwork, Protocol};
+use orch_core::networking::network::{DesiredNetwork, Protocol};
 use orch_ebpf_common::Address;
 
 use crate::sockets::socket_address;

@@ -2,9 +2,10 @@
 //!
 //! The crate owns everything of orchd that is in the kernel: the programs and their maps, the pins
 //! that keep both alive without a daemon, the tunnel, the host link and the veth pairs of
-//! containers. It gets the desired state as one value, [`orch_core::network::DesiredNetwork`], and
-//! makes the kernel hold exactly that. It must not know of services, tasks, the engine or the other
-//! hosts' daemons: other crates decide why something is desired.
+//! containers. It gets the desired state as one value,
+//! [`orch_core::networking::network::DesiredNetwork`], and makes the kernel hold exactly that. It
+//! must not know of services, tasks, the engine or the other hosts' daemons: other crates decide
+//! why something is desired.
 //!
 //! | Module | Subject |
 //! |---|---|

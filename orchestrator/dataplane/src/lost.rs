@@ -13,7 +13,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use aya::maps::{HashMap, MapData};
-use orch_core::network::Vni;
+use orch_core::networking::network::Vni;
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{Address, Delivery, Flow, FlowKey, Origin, Phase};
 

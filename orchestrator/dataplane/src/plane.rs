@@ -20,9 +20,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use orch_core::lease::Fences;
-use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::networking::network::{DesiredNetwork, Vni};
 use orch_core::objects::floating::AddressReports;
+use orch_core::volumes::lease::Fences;
 use orch_ebpf_common::Config as HostConfig;
 use tokio::sync::watch;
 

@@ -4,7 +4,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime};
 
 use ipnet::IpNet;
-use orch_core::level::Level;
 use orch_core::objects::node::{Availability, Role};
 use orch_proto::ca_client::CaClient;
 use orch_proto::{IssueCertificateRequest, IssueCertificateResponse};
@@ -57,9 +56,7 @@ pub struct Terms {
     pub clock: ClockOffset,
     /// The role that the token gives to the host.
     pub role: Role,
-    /// The cluster's feature level; `None` from a manager below level 6.
-    pub level: Option<Level>,
-    /// How the manager sees the host; `None` from a manager below level 6.
+    /// How the manager sees the host, if it knows.
     pub source: Option<Source>,
 }
 
@@ -179,7 +176,6 @@ impl Reached {
                 true => Role::Manager,
                 false => Role::Worker,
             },
-            level: (answer.level != 0).then_some(Level(answer.level)),
             source: answer.source_address.parse().ok().map(|address| Source {
                 address,
                 node: Some(answer.source_node).filter(|name| !name.is_empty()),

@@ -8,9 +8,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use orch_core::lease::Grants;
 use orch_core::objects::artifact::{Digest, Inventory, Standing};
 use orch_core::objects::operation::VolumeReport;
+use orch_core::volumes::lease::Grants;
 use orch_proto::{RenewLeasesRequest, ReportArtifactsRequest, ReportStorageRequest};
 use orchd_trust::pki::tls;
 use tokio::net::TcpStream;
@@ -24,8 +24,8 @@ use super::{ManagerClient, RpcError, call_back, wire};
 pub struct ArtifactVerdict {
     /// The loaded images that nothing needs, if the node is low on space.
     pub unused_images: BTreeSet<Digest>,
-    /// `None` from a leader before 0.5.0.
-    pub standing: Option<Standing>,
+    /// What the leader knows about the node's former artifacts.
+    pub standing: Standing,
 }
 
 impl ManagerClient {
@@ -66,12 +66,9 @@ impl ManagerClient {
             |mut c, r| async move { c.report_artifacts(r).await },
         );
         let response = response.await?;
-        let standing = Some(&response.standing).filter(|bytes| !bytes.is_empty());
         Ok(ArtifactVerdict {
             unused_images: wire::decode_answer(&response.removable)?,
-            standing: standing
-                .map(|bytes| wire::decode_answer(bytes))
-                .transpose()?,
+            standing: wire::decode_answer(&response.standing)?,
         })
     }
 }

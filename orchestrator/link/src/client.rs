@@ -6,12 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures_util::Stream;
+use orch_core::base::ids::NetworkId;
+use orch_core::cluster::dispatch::{Acknowledgement, TaskReport};
+use orch_core::cluster::level::Level;
 use orch_core::control::AttachmentNames;
-use orch_core::dispatch::{Acknowledgement, TaskReport};
-use orch_core::ids::NetworkId;
-use orch_core::level::Level;
-use orch_core::network::Family;
+use orch_core::networking::network::Family;
 use orch_core::objects::encryption::EncryptionReport;
 use orch_core::objects::floating::AddressReports;
 use orch_core::objects::node::{NodeDescription, TakenPort, TlsInfo};
@@ -21,7 +20,7 @@ use orch_proto::dispatcher_client::DispatcherClient;
 use orch_proto::managers_client::ManagersClient;
 use orch_proto::{
     AcknowledgeRequest, AttachRequest, CallBackRequest, DetachRequest, EnrollRequest,
-    EnrollResponse, HeartbeatRequest, LeaveRequest, LogLine, LogRequest, NameAttachmentRequest,
+    EnrollResponse, HeartbeatRequest, LeaveRequest, LogRequest, NameAttachmentRequest,
     RenewCertificateRequest, ReportAddressesRequest, ReportEncryptionRequest, ReportHostRequest,
     ReportPortsRequest, ReportRangesRequest, ReportTasksRequest, ReportTlsRequest,
     SyncAttachmentsRequest, WatchLogRequestsRequest,
@@ -330,9 +329,8 @@ impl ManagerClient {
         Ok(renewed)
     }
 
-    /// The managers' requests for logs of this node's tasks, until another connection replaces this
-    /// one.
-    pub async fn log_requests(&self) -> Result<LogRequests, RpcError> {
+    /// The managers' requests for calls back, until another connection replaces this one.
+    pub async fn call_requests(&self) -> Result<CallRequests, RpcError> {
         // Waits first, or the arrival of the connection would count as a change and end the stream.
         self.connection(CALL_TIMEOUT).await?;
         let mut connection = self.connection.clone();
@@ -343,23 +341,10 @@ impl ManagerClient {
                 .watch_log_requests(WatchLogRequestsRequest {})
                 .await?)
         };
-        Ok(LogRequests {
+        Ok(CallRequests {
             requests: in_time(asked).await?.into_inner(),
             connection,
         })
-    }
-
-    /// Sends the lines that answer such a request, until the manager's reader needs no more. They
-    /// have a connection of their own, because the reader may be slow.
-    pub async fn send_log(
-        &self,
-        lines: impl Stream<Item = LogLine> + Send + 'static,
-    ) -> Result<(), RpcError> {
-        let manager = self.connection(CALL_TIMEOUT).await?.manager;
-        let credentials = Arc::clone(&self.credentials.borrow());
-        let connected = connection::connect(&manager, tls::client(&credentials)?).await?;
-        let mut client = dispatcher(connected.channel);
-        Ok(client.send_log(lines).await.map(drop)?)
     }
 
     /// What this node needs to answer a manager's request for a connection.
@@ -377,18 +362,24 @@ impl ManagerClient {
     }
 }
 
-/// The managers' requests for logs.
-pub struct LogRequests {
+/// The managers' requests for calls back.
+pub struct CallRequests {
     requests: Streaming<LogRequest>,
     connection: watch::Receiver<Option<Connected>>,
 }
 
-impl LogRequests {
+impl CallRequests {
     /// The next request, or `None` if this connection brings no more.
-    pub async fn next(&mut self) -> Option<LogRequest> {
-        tokio::select! {
-            request = self.requests.message() => request.ok().flatten(),
-            _ = self.connection.changed() => None,
+    pub async fn next(&mut self) -> Option<CallBackRequest> {
+        loop {
+            let request = tokio::select! {
+                request = self.requests.message() => request.ok()??,
+                _ = self.connection.changed() => return None,
+            };
+            // A leader of 0.6.0 also asks for logs here, and tells its reader that none came.
+            if request.call_back.is_some() {
+                return request.call_back;
+            }
         }
     }
 }
@@ -426,21 +417,32 @@ async fn enroll_at(
     credentials: &Credentials,
     address: SocketAddr,
 ) -> Result<Place, RpcError> {
-    let request = EnrollRequest {
+    let mut request = EnrollRequest {
         address: address.to_string(),
         level: Level::CURRENT.0,
+        replaces: None,
     };
     let tls = tls::client(credentials)?;
     let channel = connection::connect(&manager.to_string(), tls)
         .await?
         .channel;
     let mut client = ManagersClient::new(channel);
-    let answer = in_time(async { Ok(client.enroll(request).await?) }).await?;
+    let enrolling = async {
+        loop {
+            let response = client.enroll(request.clone()).await?.into_inner();
+            if response.conflict.is_none() {
+                return Ok(response);
+            }
+            // This node has no log for that id, so it can never vote with it again.
+            request.replaces = response.conflict;
+        }
+    };
     let EnrollResponse {
         raft_id,
         version,
         unlock_key,
-    } = answer.into_inner();
+        conflict: _,
+    } = in_time(enrolling).await?;
     let unlock_key = Some(unlock_key).filter(|key| !key.is_empty());
     let unlock_key = unlock_key.map(|key| key.parse::<UnlockKey>()).transpose();
     let unlock_key = unlock_key.map_err(|error| RpcError::BadAnswer(error.to_string()))?;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use orch_core::fitness::FitnessReport;
-use orch_core::sleep::ActivityReport;
+use orch_core::cluster::fitness::FitnessReport;
+use orch_core::projects::sleep::ActivityReport;
 use orch_core::usage::NodeSample;
 use orch_proto::{ReportActivityRequest, ReportFitnessRequest, ReportUsageRequest};
 
@@ -21,14 +21,11 @@ impl ManagerClient {
         send(client.report_fitness(ReportFitnessRequest { report })).await
     }
 
-    /// Reports the use of CPU and memory. Returns whether samples must include the tasks' details,
-    /// for managers that do not ask for them.
-    pub async fn report_usage(&self, sample: &NodeSample) -> Result<bool, RpcError> {
+    /// Reports the use of CPU and memory.
+    pub async fn report_usage(&self, sample: &NodeSample) -> Result<(), RpcError> {
         let sample = wire::encode(sample)?;
         let mut client = dispatcher(self.connection(Duration::ZERO).await?.channel);
-        let call = client.report_usage(ReportUsageRequest { sample });
-        let response = in_time(async { Ok(call.await?) }).await?;
-        Ok(!response.into_inner().details_on_demand)
+        send(client.report_usage(ReportUsageRequest { sample })).await
     }
 
     /// Reports the clients of sleep groups.
@@ -40,12 +37,5 @@ impl ManagerClient {
 }
 
 async fn send<T>(call: impl Future<Output = Result<T, tonic::Status>>) -> Result<(), RpcError> {
-    match in_time(async { Ok(call.await?) }).await {
-        // A leader of an older release has no use for it.
-        Err(RpcError::Refused {
-            code: tonic::Code::Unimplemented,
-            ..
-        }) => Ok(()),
-        outcome => outcome.map(drop),
-    }
+    in_time(async { Ok(call.await?) }).await.map(drop)
 }

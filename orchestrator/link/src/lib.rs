@@ -8,7 +8,7 @@
 //! | [`renewal`], [`replacement`] | a node's certificate |
 //! | [`standing`] | whether a host is a copy of another one |
 //! | [`connection`], [`call_back`], `bulk` | connections to managers |
-//! | [`clock`], [`log_block`], [`wire`] | times, lines of logs, objects and errors on the wire |
+//! | [`clock`], [`wire`] | times, objects and errors on the wire |
 //!
 //! A manager's side is in the crate `cluster`, which uses this one. A node needs neither raft nor
 //! the managers' storage.
@@ -24,7 +24,6 @@ pub mod hairpin;
 mod last_arrival;
 pub mod leader_search;
 mod limits;
-pub mod log_block;
 pub mod renewal;
 pub mod replacement;
 pub mod reported;

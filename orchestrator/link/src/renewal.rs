@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
-use orch_core::dispatch::Assignment;
-use orch_core::trust::{self, Step, Trust};
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::cluster::trust::{self, Step, Trust};
 use orchd_loops::round;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::{PkiError, RootCertificate, signing};

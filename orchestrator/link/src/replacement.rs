@@ -16,14 +16,10 @@ use super::{RpcError, connection};
 /// Requests a certificate for the same key from the leader, which is searched among `managers`.
 pub async fn request(old: &Credentials, managers: &[SocketAddr]) -> Result<Credentials, RpcError> {
     let mut search = LeaderSearch::among(managers);
-    let mut outdated = None;
     loop {
-        let next = search.next_manager();
-        let manager = next.map_err(|none| outdated.take().unwrap_or(none))?;
+        let manager = search.next_manager()?;
         match request_at(manager, old).await {
             Ok(credentials) => return Ok(credentials),
-            // An older orchd does not know this call. Another manager may have a newer one.
-            Err(error) if is_unknown_call(&error) => outdated = Some(error),
             Err(error) => search.failed(manager, error).await?,
         }
     }
@@ -45,10 +41,6 @@ async fn request_at(manager: SocketAddr, old: &Credentials) -> Result<Credential
         old.roots(),
     )?;
     Ok(old.with(issued)?)
-}
-
-fn is_unknown_call(error: &RpcError) -> bool {
-    matches!(error, RpcError::Refused { code, .. } if *code == Code::Unimplemented)
 }
 
 /// Whether the managers have decided that this host gets no certificate.

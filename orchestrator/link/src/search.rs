@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use orch_core::store::State;
+use orchd_loops::Backoff;
 use tokio::sync::watch;
 
 /// Pause between attempts. Doubles with every round in which no manager accepted the node, up to
@@ -40,7 +41,7 @@ pub(super) struct Search {
     ask_local: bool,
     referred_to: Option<SocketAddr>,
     turn: usize,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Search {
@@ -50,25 +51,25 @@ impl Search {
             ask_local: true,
             referred_to: None,
             turn: 0,
-            pause: MIN_PAUSE,
+            backoff: Backoff::new(MIN_PAUSE, MAX_PAUSE),
         }
     }
 
     /// A manager has answered that it does not lead, and named the leader if it knows it.
     pub(super) fn refer(&mut self, leader: Option<SocketAddr>) {
         self.referred_to = leader;
-        self.pause = MIN_PAUSE;
+        self.backoff.reset();
     }
 
     /// A session has ended, so the search starts again.
     pub(super) fn start_over(&mut self) {
         self.ask_local = true;
-        self.pause = MIN_PAUSE;
+        self.backoff.reset();
     }
 
     /// Time until the next attempt.
     pub(super) fn pause(&self) -> Duration {
-        self.pause
+        self.backoff.pause()
     }
 
     /// The manager to ask now: the one that was named as leader, otherwise the next of the `known`
@@ -96,7 +97,7 @@ impl Search {
         }
         if self.turn >= managers.len() && self.turn > 0 {
             self.turn = 0;
-            self.pause = (self.pause * 2).min(MAX_PAUSE);
+            self.backoff.grow();
         }
         self.turn += 1;
         managers.into_iter().nth(self.turn - 1).unwrap_or_default()

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join;
-use orch_core::dispatch::{Assignment, Baseline, Piece, SessionReceiver, TaskReport};
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::{Assignment, Baseline, Piece, SessionReceiver, TaskReport};
 use orch_core::objects::node::NodeDescription;
 use orch_proto::{SessionMessage, SessionRequest};
 use orchd_loops::observe;
@@ -288,7 +288,6 @@ where
         let mut request = SessionRequest {
             address: self.config.address.ip().to_string(),
             manager_address: self.config.address.to_string(),
-            takes_differences: true,
             summary: baseline.summary(),
             ..SessionRequest::default()
         };
@@ -306,7 +305,7 @@ where
             ..request.clone()
         };
         match request_session(connected, without_engine).await {
-            // The leader is of an older release, or has no earlier description.
+            // The leader has no earlier description.
             Err(RpcError::Refused {
                 code: tonic::Code::InvalidArgument,
                 ..

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use orch_core::dispatch::Claimant;
+use orch_core::cluster::dispatch::Claimant;
 use orch_proto::ClaimRequest;
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::{Identity, tls};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use orch_core::codec::{Decode, Encode};
+use orch_core::base::codec::{Decode, Encode};
 use orch_core::objects::disk::DiskVolumes;
 use orch_core::objects::{HostVolumes, VolumeMark};
 use orch_proto::ReportVolumesRequest;

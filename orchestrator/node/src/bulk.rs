@@ -7,9 +7,7 @@ use axum::body::{Body, to_bytes};
 use http::header::HOST;
 use http::{Response, StatusCode, request};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use orch_core::dispatch::Assignment;
+use orch_core::cluster::dispatch::Assignment;
 use orchd_link::ManagerClient;
 use rand::seq::SliceRandom as _;
 
@@ -28,12 +26,9 @@ pub(crate) async fn send(
     manager: SocketAddr,
     request: request::Builder,
 ) -> io::Result<Response<Incoming>> {
-    let stream = TokioIo::new(client.connect_bulk(manager).await?);
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
-    // Its errors also appear in the response.
-    tokio::spawn(connection.with_upgrades());
+    let stream = client.connect_bulk(manager).await?;
     let request = request.header(HOST, "orchd").body(Body::empty());
-    let response = sender.send_request(request.map_err(io::Error::other)?);
+    let response = orch_http::exchange(stream, request.map_err(io::Error::other)?);
     let response = response.await.map_err(io::Error::other)?;
     let status = response.status();
     let kind = match status {

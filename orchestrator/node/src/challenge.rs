@@ -11,8 +11,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nix::libc::IPPROTO_TCP;
-use orch_core::dispatch::Assignment;
-use orch_core::http::proxy::{ENCODED_SLASH_PATH, ProxyConfig};
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::networking::http::proxy::{ENCODED_SLASH_PATH, ProxyConfig};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 

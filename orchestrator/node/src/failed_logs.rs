@@ -9,19 +9,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
-use futures_util::TryStreamExt as _;
-use orch_core::agent::failed_logs::{Entry, retain};
-use orch_core::ids::{ServiceId, TaskId};
+use orch_core::base::ids::{ServiceId, TaskId};
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Task;
 use orch_core::objects::task::SlotId;
-use orch_core::time::Timestamp;
-use orch_proto::LogText;
+use orch_core::tasks::agent::failed_logs::{Entry, retain};
 use orchd_loops::Periodic;
 use orchd_trust::durable;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use crate::engine::{Engine, LogSelection};
+use crate::engine::{Engine, LogText};
 use crate::options::Options;
 
 const MAX_LINES: usize = 200;
@@ -136,20 +134,13 @@ impl FailedLogs {
             task: task.id.clone(),
             dropped: 0,
         };
-        let wanted = LogSelection {
-            stdout: true,
-            stderr: true,
-            follow: false,
-            tail: (MAX_LINES + 1).to_string(),
-            since: 0,
-        };
         let saving = async {
             let files = self.clone();
             let known = spawn_blocking(move || files.list()).await??;
             if known.iter().any(|known| known.task == task.id) {
                 return Ok(());
             }
-            let written: Vec<LogText> = engine.log(&container, &wanted)?.try_collect().await?;
+            let written = engine.last_lines(&container, MAX_LINES + 1).await?;
             let log = FailedLog::new(task.slot().and_then(SlotId::number), exit_code, &written);
             spawn_blocking(move || self.write(&entry, &log)).await??;
             anyhow::Ok(())

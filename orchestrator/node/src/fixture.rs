@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::{CopyId, NodeId, ServiceId, TaskId};
+use orch_core::base::ids::{CopyId, NodeId, ServiceId, TaskId};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::task::{TaskOwner, TaskSpec, TaskStatus};
 use orch_core::objects::volume::{CopyStatus, CurrentCopy};
 use orch_core::objects::{SlotId, Task, Volume, VolumeCopy};
-use orch_core::task_state::TaskState;
-use orch_core::time::Timestamp;
+use orch_core::tasks::task_state::TaskState;
 
 /// An assigned task of the service `web`.
 pub(crate) fn task_in(slot: SlotId, id: u128, spec: TaskSpec) -> Task {

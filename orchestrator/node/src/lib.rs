@@ -17,6 +17,7 @@
 //! | `challenge` | ACME challenges that the HTTP proxy passes on |
 //! | [`doctor`] | whether tasks reach what they need |
 //! | `loop_faults` | what the leader learns of background loops that fail |
+//! | [`migrate`] | converts what an earlier release has left on this host |
 //! | [`options`] | the daemon's command line |
 
 pub mod agent;
@@ -34,6 +35,7 @@ pub mod host;
 pub mod listeners;
 mod locks;
 mod loop_faults;
+pub mod migrate;
 pub mod netplane;
 pub mod options;
 pub mod plugin;
@@ -46,4 +48,4 @@ pub mod templates;
 pub mod usage;
 pub mod volumes;
 
-pub use volumes::restic;
+pub use volumes::backups::restic;

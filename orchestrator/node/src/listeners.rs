@@ -9,7 +9,7 @@ use std::io::{self, BufRead as _, BufReader};
 use std::net::IpAddr;
 use std::path::Path;
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::node::TakenPort;
 use orch_dataplane::socket_address;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orch_core::fitness::HostFault;
+use orch_core::cluster::fitness::HostFault;
 use orch_core::usage::LoopFault;
 use orchd_loops::Statuses;
 

@@ -57,10 +57,10 @@ pub struct Options {
     pub metrics_token_file: Option<PathBuf>,
     /// Serve the web UI at this address while this node is a manager; `orchctl ui` prints a login
     /// link. A non-loopback address requires --tlscert and --tlskey
-    #[arg(long, alias = "page-addr", value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "ADDRESS:PORT")]
     pub ui_addr: Option<SocketAddr>,
     /// Additional DNS name for the web UI, besides this host's name and addresses
-    #[arg(long, alias = "page-name", value_name = "NAME", requires = "ui_addr")]
+    #[arg(long, value_name = "NAME", requires = "ui_addr")]
     pub ui_name: Vec<String>,
     /// Deny exec, attach, cp, logs, top, stats and inspect requests from other nodes
     #[arg(long)]
@@ -364,23 +364,6 @@ mod tests {
             let accepted = options.is_ok_and(|options| options.check_exposure().is_ok());
             assert_eq!(accepted, is_accepted, "{words}");
         }
-    }
-
-    #[test]
-    fn released_names_of_the_ui_flags_are_hidden_aliases() {
-        for prefix in ["ui", "page"] {
-            let line = format!("orchd --{prefix}-addr 127.0.0.1:1 --{prefix}-name example");
-            let options = Options::try_parse_from(line.split(' ')).unwrap();
-            assert_eq!(options.ui_addr, Some(([127, 0, 0, 1], 1).into()));
-            assert_eq!(options.ui_name, ["example"]);
-        }
-        let help = Options::try_parse_from(["orchd", "--help"])
-            .unwrap_err()
-            .to_string();
-        assert!(
-            help.contains("--ui-addr") && !help.contains("--page"),
-            "{help}"
-        );
     }
 
     #[test]

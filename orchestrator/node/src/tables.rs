@@ -13,22 +13,31 @@ use tokio::task::spawn_blocking;
 use crate::netplane::NetPlane;
 use crate::options::Options;
 
-/// The file in the state directory that says how this installation sizes its tables. Earlier
-/// releases leave it alone. The package's systemd generator reads it too.
+/// The file in the state directory that says how this installation sizes its tables. The package's
+/// systemd generator reads it too.
 const FILE: &str = "table-sizes";
 const BY_MEMORY: &str = "by-memory";
 const FULL: &str = "full";
 /// The data plane's owner may be busy, and a sample must not wait for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Records how this installation sizes its tables, unless that is known. A host that is a member
-/// without this record has joined with an earlier release, and may rely on the full sizes.
-pub fn record_sizing(options: &Options, is_member: bool) {
+/// How an installation sizes its tables, unless an option says otherwise.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Sizing {
+    ByMemory,
+    Full,
+}
+
+/// Records how this installation sizes its tables, unless that is known.
+pub(crate) fn record_sizing(options: &Options, sizing: Sizing) {
     let path = options.state_dir.join(FILE);
     if path.exists() {
         return;
     }
-    let sizing = if is_member { FULL } else { BY_MEMORY };
+    let sizing = match sizing {
+        Sizing::ByMemory => BY_MEMORY,
+        Sizing::Full => FULL,
+    };
     if let Err(error) = durable::write(&path, format!("{sizing}\n").as_bytes()) {
         let path = path.display();
         tracing::warn!(%error, "cannot write {path}; the BPF tables get their full sizes");
@@ -157,31 +166,21 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     /// The memory for which a daemon on a host with 1 GiB sizes its tables.
-    fn start(state: &Path, is_member: bool, flags: &[&str]) -> Option<u64> {
+    fn start(state: &Path, sizing: Sizing, flags: &[&str]) -> Option<u64> {
         let daemon = ["orchd", "--state-dir", state.to_str().unwrap()];
         let options = Options::parse_from([&daemon[..], flags].concat());
-        record_sizing(&options, is_member);
+        record_sizing(&options, sizing);
         sizes(&options, Some(GIB)).memory
     }
 
     #[test]
-    fn new_installation_follows_its_memory_also_after_it_has_joined() {
-        let state = tempfile::tempdir().unwrap();
-        for is_member in [false, true] {
-            assert_eq!(start(state.path(), is_member, &[]), Some(GIB));
+    fn option_overrides_the_record() {
+        for (sizing, recorded) in [(Sizing::ByMemory, Some(GIB)), (Sizing::Full, None)] {
+            let state = tempfile::tempdir().unwrap();
+            assert_eq!(start(state.path(), sizing, &[]), recorded);
+            let flags = ["--size-tables-for", "2g"];
+            assert_eq!(start(state.path(), sizing, &flags), Some(2 * GIB));
         }
-        let flags = ["--size-tables-for", "8g"];
-        assert_eq!(start(state.path(), true, &flags), Some(8 * GIB));
-    }
-
-    #[test]
-    fn upgraded_node_keeps_its_sizes_also_after_it_has_left() {
-        let state = tempfile::tempdir().unwrap();
-        for is_member in [true, true, false] {
-            assert_eq!(start(state.path(), is_member, &[]), None);
-        }
-        let flags = ["--size-tables-for", "2g"];
-        assert_eq!(start(state.path(), true, &flags), Some(2 * GIB));
     }
 
     #[tokio::test]
@@ -199,7 +198,7 @@ mod tests {
     fn damaged_record_shrinks_nothing() {
         let state = tempfile::tempdir().unwrap();
         fs::write(state.path().join(FILE), [0xff]).unwrap();
-        assert_eq!(start(state.path(), false, &[]), None);
+        assert_eq!(start(state.path(), Sizing::ByMemory, &[]), None);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Templates in the specs of containers, such as `{{.Node.Hostname}}`. They are filled in for each
 //! task on its node, with the same fields and in the same places as in Swarm.
 
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::mount::MountSource;
 use orch_core::objects::node::NodeDescription;
 use orch_core::objects::task::{ContainerSpec, TaskOwner};

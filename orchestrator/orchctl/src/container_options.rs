@@ -3,7 +3,7 @@
 
 use clap::Args;
 use orch_api_types::{ContainerSpec, DnsConfig};
-use orch_compose::{Diagnostic, Fields};
+use orch_stack_file::{Diagnostic, Fields};
 
 use crate::flags::{self, CredentialSpec, FlagError, GoDuration};
 

@@ -20,6 +20,7 @@ pub mod hint;
 pub mod input;
 pub mod model;
 pub mod output;
+pub mod poll;
 pub mod progress;
 pub mod project;
 pub mod provision;

@@ -105,7 +105,7 @@ async fn run(options: Options, mut sockets: Sockets) -> anyhow::Result<()> {
     loops.keep("loop watchdog", (), |()| orchd_loops::watchdog());
     loops.keep("systemd watchdog", (), |()| systemd::report_life());
     let state_dir = StateDir::open(&options.state_dir)?;
-    orchd_node::tables::record_sizing(&options, state_dir.is_member());
+    orchd_node::migrate::host(&options, state_dir.is_member());
     let api = sockets.listen(&options.api_socket())?;
     if let Err(error) = orchd_node::sockets::admit_engine_group(&options.api_socket()) {
         let error = format!("{error:#}");

@@ -1,6 +1,6 @@
 //! The property that holds for every file with variables. The fuzzer and the tests check it.
 
-use orch_compose::{EnvFiles, Source};
+use orch_stack_file::{EnvFiles, Source};
 
 fn read(bytes: &[u8]) -> Option<EnvFiles> {
     let mut files = EnvFiles::default();
@@ -27,7 +27,7 @@ pub fn check(input: &[u8]) -> bool {
         written += &format!("{name}=\"{}\"\n", value.replace('$', "\\$"));
     }
     // Values may have grown beyond what a file may have.
-    if written.len() <= orch_compose::MAX_BYTES {
+    if written.len() <= orch_stack_file::MAX_BYTES {
         let again = read(written.as_bytes()).map(|files| files.values);
         assert_eq!(again, Some(files.values));
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use orch_compose::{Diagnostic, Document, Options, Source, load};
+use orch_stack_file::{Diagnostic, Document, Options, Source, load};
 
 /// Separates files, so that one input can be several.
 const BETWEEN: &str = "\n#over\n";

@@ -82,8 +82,7 @@ impl Document {
 /// The first place that is not UTF-8, or UTF-16 with a mark; also if the file is larger than
 /// [`MAX_BYTES`].
 pub fn text_of(source: Source<'_>) -> Result<String, Diagnostic> {
-    let text = yaml::text(&Arc::from(source.name), source.bytes)?;
-    Ok(text.into_owned())
+    yaml::text(&Arc::from(source.name), source.bytes)
 }
 
 /// Parses one file as it is: variables, paths and short forms stay as they are written.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
 use super::tree::{Diagnostic, Map, Merging, Node, Place, Value};
@@ -25,7 +26,6 @@ const MAX_MEMORY: usize = 32 << 20;
 const MAX_DEPTH: usize = 64;
 
 const TOO_DEEP: &str = "lists and mappings are nested too deeply";
-const NO_UTF16: &str = "invalid UTF-16: save the file as UTF-8";
 
 /// The first document of a file, and warnings about parts that are ignored.
 type Loaded = (Node, Vec<Diagnostic>);
@@ -64,55 +64,32 @@ fn check_characters(file: &Arc<str>, text: &str) -> Result<(), Diagnostic> {
     }
 }
 
-/// Decodes a file. If it has no line feed, carriage returns end its lines.
-pub(crate) fn text<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagnostic> {
-    let text = decode(file, bytes)?;
-    Ok(match text.contains('\n') {
-        true => text,
-        false => text.replace('\r', "\n").into(),
-    })
-}
-
-/// UTF-16 must begin with a byte-order mark, which PowerShell writes.
-fn decode<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagnostic> {
+/// Decodes a file. UTF-16 must begin with a byte-order mark, which PowerShell writes. If the file
+/// has no line feed, carriage returns end its lines.
+pub(crate) fn text(file: &Arc<str>, bytes: &[u8]) -> Result<String, Diagnostic> {
     if bytes.len() > MAX_BYTES {
         let words = format!("the file is larger than {} MiB", MAX_BYTES >> 20);
         return Err(fault_after(file, &[], &words));
     }
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => return utf16(file, rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => return utf16(file, rest, u16::from_be_bytes),
-        [0, _, ..] | [_, 0, ..] => {
-            let words = "invalid UTF-8 (UTF-16?): save the file as UTF-8";
-            return Err(fault_after(file, &[], words));
-        }
-        _ => {}
+    if let [0, _, ..] | [_, 0, ..] = bytes {
+        let words = "invalid UTF-8 (UTF-16?): save the file as UTF-8";
+        return Err(fault_after(file, &[], words));
     }
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let words = "invalid UTF-8: save the file as UTF-8";
-        fault_after(file, &bytes[..error.valid_up_to()], words)
-    });
-    text.map(Cow::Borrowed)
-}
-
-fn utf16(
-    file: &Arc<str>,
-    bytes: &[u8],
-    unit: fn([u8; 2]) -> u16,
-) -> Result<Cow<'static, str>, Diagnostic> {
-    let (pairs, rest) = bytes.as_chunks();
-    let mut text = String::new();
-    for c in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        match c {
-            Ok(c) => text.push(c),
-            Err(_) => return Err(fault_after(file, text.as_bytes(), NO_UTF16)),
-        }
+    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let mut decoder = encoding.new_decoder_without_bom_handling();
+    let room = decoder.max_utf8_buffer_length(bytes.len());
+    let mut text = String::with_capacity(room.unwrap_or_default());
+    let (outcome, _) =
+        decoder.decode_to_string_without_replacement(&bytes[mark..], &mut text, true);
+    if outcome != DecoderResult::InputEmpty {
+        let name = if encoding == UTF_8 { "UTF-8" } else { "UTF-16" };
+        let words = format!("invalid {name}: save the file as UTF-8");
+        return Err(fault_after(file, text.as_bytes(), &words));
     }
-    match rest {
-        [] => Ok(Cow::Owned(text)),
-        _ => Err(fault_after(file, text.as_bytes(), NO_UTF16)),
-    }
+    Ok(match text.contains('\n') {
+        true => text,
+        false => text.replace('\r', "\n"),
+    })
 }
 
 /// An error about what follows the bytes `before` in a file.

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hyper::client::conn::http1;
 use hyper::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -262,16 +260,12 @@ impl Relay {
         body: &Bytes,
     ) -> io::Result<(StatusCode, Bytes)> {
         let stream = UnixStream::connect(&self.socket).await?;
-        let opened = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = opened.map_err(io::Error::other)?;
-        // Ends with `sender` and the answer.
-        tokio::spawn(connection);
         let request = Request::post(path)
             .header(header::HOST, "orchd")
             .header(header::CONTENT_TYPE, CONTENT_TYPE)
             .body(Full::new(body.clone()))
             .map_err(io::Error::other)?;
-        let answer = sender.send_request(request).await;
+        let answer = orch_http::exchange(stream, request).await;
         let (head, body) = answer.map_err(io::Error::other)?.into_parts();
         let body = body.collect().await.map_err(io::Error::other)?;
         Ok((head.status, body.to_bytes()))

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use orch_core::ids::{ClusterId, NodeId};
+use orch_core::base::ids::{ClusterId, NodeId};
 use orch_core::objects::cluster::RootCa;
 use orch_core::objects::node::Role;
 

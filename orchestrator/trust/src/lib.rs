@@ -4,5 +4,6 @@ pub mod disk;
 pub mod durable;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
+pub mod https;
 pub mod pki;
 pub mod seal;

@@ -2,13 +2,14 @@
 //! swarm.
 
 use anyhow::{Context, Result, ensure};
-use orch_lab::lab::{self, Daemon, Host, Options, address, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self, Daemon, Host, Options, address};
 use orch_lab::story::names;
 use orch_lab::story::stage::Stage;
 
-use crate::faults::Fault;
-use crate::group::await_managers;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group::await_managers;
+use crate::support::harness::in_lab_with;
 
 /// Makes a swarm of three managers without fixed addresses, as users of DHCP do. The first manager
 /// advertises the address of a network device, and orchd finds the addresses of the others.

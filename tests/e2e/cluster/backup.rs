@@ -10,8 +10,8 @@ use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// Tries to restore the swarm on one of its members, while it still runs, and with a wrong key or
 /// file. Each attempt must be refused with its reason.

@@ -8,9 +8,9 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
-use crate::survival::script;
+use crate::cluster::survival::script;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// Stateless tasks are replaced when a fault has lasted this long.
 const GRACE: Duration = Duration::from_secs(20);

@@ -3,9 +3,9 @@
 use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Options};
 
-use crate::group::{await_managers, three_managers};
-use crate::harness::{in_lab, on_hosts};
-use crate::survival::{MOVE, script};
+use crate::cluster::survival::{MOVE, script};
+use crate::support::group::{await_managers, three_managers};
+use crate::support::harness::{in_lab, on_hosts};
 
 /// Size in MiB of the disk that has orchd's state folder. A file of the size [`FILLER`] leaves less
 /// free space there than orchd needs to accept changes.
@@ -13,7 +13,7 @@ const DISK: u32 = 96;
 const FILLER: u32 = 80;
 
 #[test]
-fn single_manager_refuses_changes_while_its_disk_is_nearly_full() -> Result<()> {
+fn single_manager_answers_reads_and_refuses_changes_while_its_disk_is_full() -> Result<()> {
     on_hosts(1, |stage| {
         let n1 = stage.host(1)?;
         let state = n1.state().join("orchd");
@@ -46,6 +46,23 @@ fn single_manager_refuses_changes_while_its_disk_is_nearly_full() -> Result<()> 
         // Although its disk is nearly full, the host still counts as ready.
         let nodes = stage.orchctl(n1, "node ls")?;
         ensure!(nodes.contains("Ready"), "{nodes}");
+
+        // Without a single free block, also after a restart.
+        on_host(format!("rm {state}/filler"))?;
+        script(n1, FILL_UP, 0)?;
+        let only_reads = || -> Result<()> {
+            stage.orchctl_until(n1, "service ls", "the manager answers reads", |listed| {
+                ensure!(listed.contains("before"), "{listed}");
+                Ok(())
+            })?;
+            let refusal = stage.refused(n1, &create("while-full"))?;
+            ensure!(refusal.contains("0 MiB free"), "{refusal}");
+            stage.orchctl(n1, "node ls").map(drop)
+        };
+        only_reads()?;
+        n1.kill(Daemon::Orchd)?;
+        lab::start(n1, Daemon::Orchd)?;
+        only_reads()?;
 
         on_host(format!("rm {state}/filler"))?;
         stage.orchctl(n1, &create("after"))?;

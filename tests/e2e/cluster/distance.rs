@@ -10,9 +10,9 @@ use orch_lab::story::stage::{SOON, Stage};
 use regex::Regex;
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
-use crate::hosts::await_state;
+use crate::cluster::hosts::await_state;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const ROUND_TRIP_MS: u16 = 300;
 const RESTARTS: usize = 20;

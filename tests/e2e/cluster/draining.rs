@@ -6,7 +6,7 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, contains, ensure as ensure_that};
 use xtask_base::wait;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 #[test]
 fn start_first_drain_keeps_tasks_until_their_replacements_run_and_can_be_cancelled() -> Result<()> {

@@ -9,8 +9,8 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::harness::{in_lab, in_watched_lab};
-use crate::names::loses_engine_rules;
+use crate::networking::names::loses_engine_rules;
+use crate::support::harness::{in_lab, in_watched_lab};
 
 const SLEEP: &str = "busybox:1.35 sleep 1000000";
 /// The port on which a task's server listens. [`PUBLISHED`] is the port that is published for it.

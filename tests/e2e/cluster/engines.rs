@@ -8,8 +8,8 @@ use orch_lab::story::{self, BEFORE_CRASH};
 use xtask_base::engines::Engine;
 use xtask_base::wait;
 
-use crate::harness::in_watched_lab;
-use crate::names::loses_engine_rules;
+use crate::networking::names::loses_engine_rules;
+use crate::support::harness::in_watched_lab;
 
 #[test]
 fn first_steps_of_the_demo_work_on_hosts_with_different_engine_releases() -> Result<()> {

@@ -11,9 +11,9 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::cmd::Output;
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::group::leader;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group::leader;
+use crate::support::harness::in_lab_with;
 
 /// The state of a host, according to the managers: `ready`, `unknown` or `down`.
 fn state(stage: &Stage, host: Host) -> Result<String> {

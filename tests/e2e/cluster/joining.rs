@@ -7,9 +7,9 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::Stage;
 use xtask_base::cmd::Cmd;
 
-use crate::faults::Fault;
-use crate::group::await_managers;
-use crate::harness::{in_lab_with, on_hosts, refused};
+use crate::support::faults::Fault;
+use crate::support::group::await_managers;
+use crate::support::harness::{in_lab_with, on_hosts, refused};
 
 fn worker_token(stage: &Stage, manager: Host) -> Result<String> {
     Ok(stage

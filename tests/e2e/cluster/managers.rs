@@ -9,9 +9,9 @@ use orch_lab::lab::{self, Daemon, Host, Options, probe};
 use orch_lab::story::stage::SOON;
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::group::{await_managers, leader, services, three_managers};
-use crate::harness::{in_lab, in_lab_with};
+use crate::support::faults::Fault;
+use crate::support::group::{await_managers, leader, services, three_managers};
+use crate::support::harness::{in_lab, in_lab_with};
 
 #[test]
 fn isolated_leader_refuses_writes_and_its_return_does_not_unseat_the_new_leader() -> Result<()> {

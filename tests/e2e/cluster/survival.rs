@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use xtask_base::cmd::{Background, Cmd};
 use xtask_base::wait;
 
-use crate::clients::{self, Progress};
-use crate::faults::Fault;
-use crate::group::{await_managers, leader, three_managers};
-use crate::harness::{in_lab, in_lab_with};
+use crate::cluster::clients::{self, Progress};
+use crate::support::faults::Fault;
+use crate::support::group::{await_managers, leader, three_managers};
+use crate::support::harness::{in_lab, in_lab_with};
 
 /// Number of writes that each manager must acknowledge before the next failure.
 const SOME: usize = 20;

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::Stage;
 
-use crate::harness::on_hosts;
+use crate::support::harness::on_hosts;
 
 /// Checks that `swarm init` is refused on a host, with a message that contains all of the `wanted`
 /// words. After `mend` has repaired the host, `swarm init` has to succeed.

@@ -19,7 +19,7 @@ use xtask_base::cmd::{Cmd, Output};
 use xtask_base::engines::Engine;
 use xtask_base::workspace;
 
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 /// Names and texts of the transcripts, in the order in which they are run.
 const TRANSCRIPTS: &[(&str, &str)] = &[

@@ -2,13 +2,14 @@
 
 use anyhow::{Result, ensure};
 use orch_lab::lab::projects::Project;
-use orch_lab::lab::{Host, Options, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{Host, Options};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::Output;
 
 use super::{compare, project};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const PEER: &str = "wget -qO- 172.29.97.2/cgi-bin/peer";
 

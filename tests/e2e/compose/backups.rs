@@ -6,7 +6,7 @@ use orch_lab::lab::projects::Project;
 use orch_lab::story::stage::contains;
 
 use crate::guide::{self, PROJECT_BACKUPS, reader::Reader};
-use crate::harness::{in_lab_with, in_swarm};
+use crate::support::harness::{in_lab_with, in_swarm};
 use crate::volumes::Operator;
 
 /// Prints the migrations that have run, the versions that have started, and both rows.

@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::play_with;
 use crate::guide::{self, reader::Reader};
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// Runs one function of the project's story.
 fn play(part: &str) -> Result<()> {

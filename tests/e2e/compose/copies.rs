@@ -5,7 +5,7 @@ use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 use crate::volumes::Operator;
 
 #[test]

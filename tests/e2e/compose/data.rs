@@ -9,8 +9,8 @@ use orch_lab::story::cluster::same;
 use orch_lab::story::stage::{Stage, contains};
 
 use super::project;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 struct Scene<'a> {
     stage: &'a Stage,

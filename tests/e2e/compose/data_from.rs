@@ -5,9 +5,9 @@ use orch_lab::lab::Options;
 use orch_lab::lab::projects::{POSTGRES, Project};
 use orch_lab::story::stage::{Stage, contains};
 
-use crate::faults::Fault;
 use crate::guide::{self, BRANCH_DATA, reader::Reader};
-use crate::harness::{in_lab_with, in_swarm};
+use crate::support::faults::Fault;
+use crate::support::harness::{in_lab_with, in_swarm};
 use crate::volumes::Operator;
 
 const ROWS: &str = "exec -T app cat /named/row /anonymous/row /uploads/row /code/version | xargs";

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::guide::{self, DEPLOYMENTS, reader::Reader};
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 #[test]
 fn version_on_localhost_fails_its_deployment_and_is_rolled_back() -> Result<()> {

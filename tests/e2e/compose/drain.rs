@@ -5,7 +5,7 @@ use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 #[test]
 fn drain_keeps_the_database_until_its_worker_has_stopped() -> Result<()> {

@@ -11,7 +11,7 @@ use xtask_base::engines::Engine;
 use xtask_base::wait::{self, secs};
 
 use super::project;
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 /// The bytes of all transfers for tasks and spare copies that a node has logged, in their order.
 fn transfers(host: Host) -> Result<Vec<u64>> {

@@ -5,8 +5,8 @@ use orch_lab::lab::{Options, host};
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::faults::Fault;
-use crate::harness::{in_lab, in_lab_with};
+use crate::support::faults::Fault;
+use crate::support::harness::{in_lab, in_lab_with};
 
 /// `importing` starts an `up`, and returns when the job of its import exists.
 const PRELUDE: &str = r#"exec 2>&1

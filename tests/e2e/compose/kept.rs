@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use orch_lab::lab::Options;
 
 use super::project;
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 #[test]
 fn data_outlasts_other_checkouts_edits_and_down() -> Result<()> {

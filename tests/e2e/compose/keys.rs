@@ -5,7 +5,7 @@ use orch_lab::lab::{self, Daemon, Options};
 use orch_lab::story::stage::contains;
 
 use super::{compare, project};
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 #[test]
 fn tuning_keys_configs_and_ports_behave_as_under_docker_compose() -> Result<()> {

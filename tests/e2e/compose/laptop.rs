@@ -6,9 +6,9 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::faults::Fault;
 use crate::guide::reader::Reader;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 #[test]
 fn project_is_built_on_the_laptop_or_else_on_the_manager() -> Result<()> {

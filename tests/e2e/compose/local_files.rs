@@ -5,7 +5,7 @@ use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
 use super::{USE_COMPOSE_5, compare, compare_after, project};
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 #[test]
 fn run_leaves_new_files_in_its_directory_as_under_docker_compose() -> Result<()> {

@@ -37,8 +37,8 @@ use orch_lab::lab::projects::{NGINX, POSTGRES, Project};
 use orch_lab::lab::{Daemon, Host, Options};
 use xtask_base::workspace;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const PROJECTS: &str = "tests/e2e/compose/projects";
 /// A function of the stories' prelude.

@@ -9,8 +9,8 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::{wait, workspace};
 
 use super::{PROJECTS, project};
-use crate::group::{await_managers, leader, three_managers};
-use crate::harness::in_lab;
+use crate::support::group::{await_managers, leader, three_managers};
+use crate::support::harness::in_lab;
 use crate::volumes::Operator;
 
 struct Scene<'a> {

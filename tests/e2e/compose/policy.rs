@@ -7,8 +7,8 @@ use orch_lab::lab::projects::{NGINX, POSTGRES};
 use orch_lab::story::stage::contains;
 
 use super::play_with;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// Takes the place of `orchctl compose`. The first run of a story is in audit mode, and saves the
 /// suggestion before the project ends. The second one has the suggestion, and before the project

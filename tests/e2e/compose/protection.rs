@@ -6,8 +6,8 @@ use orch_lab::lab::{Options, host};
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 #[test]

@@ -4,7 +4,7 @@ use anyhow::Result;
 use orch_lab::lab::Options;
 
 use super::{compare, play};
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 #[test]
 fn projects_share_a_network_and_a_volume_as_under_docker_compose() -> Result<()> {

@@ -5,7 +5,7 @@ use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
 use super::project;
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 #[test]
 fn up_lists_all_problems_and_notices_a_rename_after_down() -> Result<()> {

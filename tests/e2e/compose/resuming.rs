@@ -10,8 +10,8 @@ use xtask_base::cmd::quote;
 use xtask_base::workspace;
 
 use super::{PROJECTS, project};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 #[test]

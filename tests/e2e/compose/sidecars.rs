@@ -1,15 +1,15 @@
 //! Services that share the namespaces of another service, or of their node.
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::nebula::NEBULA;
 use orch_lab::lab::projects::Project;
+use orch_lab::lab::wiring::nebula::NEBULA;
 use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::Output;
 
 use super::{compare, project};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const PRELUDE: &str = "exec </dev/null; export COMPOSE_FILE=tunnel.yaml";
 const APP: &str = "orchctl compose exec -T app";

@@ -11,7 +11,7 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
 use super::project;
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 const METRICS: &str = "127.0.0.1:9325";
 

@@ -9,8 +9,8 @@ use xtask_base::wait;
 
 use super::capture::{Capture, SECRET};
 use super::{echo, expect_listed, is_echoed, upheavals};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// The second host's port for the encrypted tunnel.
 const PORT: u16 = 4000;

@@ -16,8 +16,8 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::{Cmd, Output};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use capture::{Capture, SECRET};
 use talkers::Talker;
 

@@ -9,8 +9,8 @@ use xtask_base::wait;
 
 use super::capture::{Capture, SECRET};
 use super::{device, docker, expect_listed, expect_readable, prints, talkers};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// The port of the test's server in the listener's container.
 const PORT: u16 = 7007;

@@ -11,7 +11,7 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
 use super::capture::SECRET;
-use crate::counters::Counters;
+use crate::support::counters::Counters;
 
 /// A script that runs two `ping` processes to the name `$0`, with the hexadecimal pattern `$1`. The
 /// first keeps the address that it has found, so it goes on while names cannot be looked up. The

@@ -11,7 +11,7 @@ use xtask_base::wait::{self, secs};
 
 use super::talkers::{self, Talker, icmp_count};
 use super::{NETWORK, device, docker};
-use crate::survival::{clock, set_clock};
+use crate::cluster::survival::{clock, set_clock};
 
 /// Time limit for new keys on all hosts. They change one after the other, in 5 to 15 s each.
 const KEY_CHANGES: Duration = secs(120);

@@ -10,8 +10,8 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
 use super::{CREATE, all_survive, holder};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const ADDRESS: &str = "203.0.113.50";

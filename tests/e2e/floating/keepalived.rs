@@ -5,8 +5,8 @@ use orch_lab::floating::{Clients, Habit, await_address, start_keepalived, stop_k
 use orch_lab::lab::{self, Options};
 
 use super::all_survive;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 #[test]

@@ -12,8 +12,8 @@ use orch_lab::story::cluster::Cluster;
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const CREATE: &str = "orchctl service create -q --name db --update-monitor 1ms -p 6379:6379";

@@ -10,9 +10,9 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
 use super::{CREATE, all_survive};
-use crate::faults::Fault;
 use crate::guide::page::Page;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const ADDRESS: &str = "203.0.113.50";

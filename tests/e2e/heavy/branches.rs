@@ -13,8 +13,8 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
 use super::memory::oom_kills;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::waking::room::{await_peak, web_port};
 use crate::waking::{VISIT, shop};
 

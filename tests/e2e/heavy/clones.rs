@@ -10,8 +10,8 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::contains;
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const UP: &str = "orchctl compose -p copy up --wait --ports none --data-from bank";
 const CHECK: &str = "orchctl compose -p copy exec -T db psql -h 127.0.0.1 -U postgres -Atc \"

@@ -12,8 +12,8 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, host};
 use xtask_base::cmd::Cmd;
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault::{DisturbedUnderlay, MissingTasks};
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault::{DisturbedUnderlay, MissingTasks};
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 /// Makes each step last long enough for a fault.

@@ -9,8 +9,8 @@ use orch_lab::lab::{self, Daemon, Host, Options, host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const PROJECT: &str = "tests/e2e/heavy/notes";

@@ -18,9 +18,9 @@ use orch_lab::story::stage::{Stage, contains};
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace::Build;
 
-use crate::faults::Fault;
-use crate::group;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group;
+use crate::support::harness::in_lab_with;
 
 const HOSTS: u8 = 32;
 const TASKS: usize = 200;

@@ -3,13 +3,14 @@
 use anyhow::{Context, Result, ensure};
 use orch_lab::isolation::REPORT;
 use orch_lab::lab::memory::holder;
-use orch_lab::lab::{self, Daemon, Host, Options, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::Stage;
 use serde_json::Value;
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::{in_lab, in_lab_with};
+use crate::support::faults::Fault;
+use crate::support::harness::{in_lab, in_lab_with};
 use crate::usage::entry;
 
 /// MiB of each host.

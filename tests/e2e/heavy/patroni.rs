@@ -6,14 +6,15 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context, Result, ensure};
 use orch_ebpf_common::DropReason;
 use orch_lab::lab::projects::{PATRONI_BASE, Project};
-use orch_lab::lab::{self, Daemon, Host, Kind, Options, links, power};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self, Daemon, Host, Kind, Options, power};
 use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
-use crate::primary::{primary, report};
+use crate::networking::primary::{primary, report};
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const DB: &str = "postgres_db";
 

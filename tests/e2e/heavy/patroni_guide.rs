@@ -11,12 +11,12 @@ use orch_lab::story::stage::{Stage, contains};
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace;
 
-use crate::faults::Fault;
 use crate::guide::page::Page;
 use crate::guide::reader::Reader;
 use crate::guide::{self, POSTGRES};
-use crate::harness::in_lab_with;
-use crate::primary::primary;
+use crate::networking::primary::primary;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const DB: &str = "postgres_db";
 const ETCD: &str = "postgres_etcd";

@@ -5,8 +5,8 @@ use orch_lab::lab::{self, Daemon, Options};
 use orch_lab::story::stage::contains;
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const SERVER: &str =
     "redis-server --protected-mode no --port 6380 & exec redis-server --protected-mode no";

@@ -6,7 +6,7 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use xtask_base::restic;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 use crate::volumes::Operator;
 
 const COUNT: &str = "echo $(orchctl volume snapshots -q db | wc -l) snapshots";

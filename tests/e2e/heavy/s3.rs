@@ -6,7 +6,7 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use xtask_base::cmd::Background;
 use xtask_base::wait::{self, secs};
 
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 use crate::volumes::Operator;
 
 const KEYS: &str = "AWS_ACCESS_KEY_ID=orchd\\nAWS_SECRET_ACCESS_KEY=only-for-this-test";

@@ -4,13 +4,14 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use orch_lab::lab::projects::Project;
-use orch_lab::lab::{CLIENT, Options, host, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{CLIENT, Options, host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
-use crate::primary::{primary, report};
+use crate::networking::primary::{primary, report};
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const SERVICE: &str = "cache_redis";
 const SENTINEL: &str = "redis-cli -p 26379 sentinel";

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use xtask_base::wait::secs;
 
 use crate::compose::teardown::Branches;
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// The CI jobs that run at a time, each in a checkout of its own.
 const JOBS: usize = 3;

@@ -8,8 +8,8 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const SIZE: u64 = 2_000_000_000;
 /// Two managers keep the image. The worker has its download, and its engine keeps the layer both

@@ -12,7 +12,7 @@ use orch_lab::lab::probe::{self, Answer};
 use orch_lab::story::stage::SOON;
 use xtask_base::wait;
 
-use crate::harness::in_watched_lab;
+use crate::support::harness::in_watched_lab;
 use cells::{Cell, Destination, Protocol, Source, cells};
 use scene::Scene;
 

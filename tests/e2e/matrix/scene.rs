@@ -15,7 +15,7 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::Stage;
 
 use super::cells::{Cell, Destination, Family, Ingress, Protocol, Side, Source};
-use crate::watch;
+use crate::support::watch;
 
 const NETWORK: &str = "matrix";
 /// A network without IPv6.

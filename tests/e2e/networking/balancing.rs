@@ -13,9 +13,9 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, probe};
 use orch_lab::story::stage::{SOON, Stage, contains, ensure};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::group::{leader, three_managers};
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group::{leader, three_managers};
+use crate::support::harness::in_lab_with;
 
 const METRICS: &str = "127.0.0.1:9325";
 /// Responds with its slot, node and version. While `/slow` exists, it never ends a response. The

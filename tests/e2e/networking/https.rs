@@ -7,7 +7,7 @@ use orch_lab::lab::{self, CLIENT, proxies};
 use orch_lab::story::stage::contains;
 use xtask_base::wait::secs;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 #[test]
 fn label_gets_a_service_one_certificate_and_a_route_on_every_node() -> Result<()> {

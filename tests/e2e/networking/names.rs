@@ -15,7 +15,7 @@ use orch_lab::story::names;
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// The address with which the host's resolver answers for every name.
 pub const OUTSIDE: [u8; 4] = [192, 0, 2, 7];

@@ -6,11 +6,11 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
 use crate::encryption::{device, upheavals};
-use crate::faults::Fault;
-use crate::group::await_managers;
 use crate::guide::reader::Reader;
 use crate::guide::{self, PROVIDERS};
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group::await_managers;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const CREATE: &str = "orchctl service create -q --init --update-monitor 1ms --restart-delay 100ms";

@@ -10,8 +10,8 @@ use orch_lab::story::stage::Stage;
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::harness::{in_shared_swarm, in_swarm, on_hosts};
-use crate::survival::{clock, set_clock};
+use crate::cluster::survival::{clock, set_clock};
+use crate::support::harness::{in_shared_swarm, in_swarm, on_hosts};
 
 /// Creates a published service `web` and a service `client`, each with one task, on the same
 /// network.

@@ -7,8 +7,8 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 /// Waits until a service has a primary other than `old`.

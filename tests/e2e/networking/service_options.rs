@@ -17,8 +17,8 @@ use orch_lab::story::names;
 use orch_lab::story::stage::{Stage, ensure};
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::{in_swarm, in_watched_lab};
+use crate::support::faults::Fault;
+use crate::support::harness::{in_swarm, in_watched_lab};
 
 /// The port on which a process of a host listens in these scenarios.
 const TAKEN: u16 = 18_080;
@@ -155,7 +155,7 @@ fn invalid_endpoint_options_are_refused_with_the_reason() -> Result<()> {
             ),
         ] {
             let create = format!("service create --name web {option} redis:7");
-            crate::harness::refused(stage, n1, &create, &[words])?;
+            crate::support::harness::refused(stage, n1, &create, &[words])?;
         }
         Ok(())
     })

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use orch_lab::lab::Options;
 use orch_lab::lab::place::Place;
 
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 /// Has a line echoed on a direct connection, then on one to the virtual address, and then on the
 /// direct one again. Prints the three answers.

@@ -17,8 +17,8 @@ use orch_lab::story::names;
 use orch_lab::story::stage::Stage;
 use xtask_base::wait::patient;
 
-use crate::harness::{in_swarm, in_watched_lab};
-use crate::names::Resolver;
+use crate::networking::names::Resolver;
+use crate::support::harness::{in_swarm, in_watched_lab};
 
 /// The address of the DNS resolver, as each container sees it.
 const RESOLVER: &str = "127.0.0.11:53";

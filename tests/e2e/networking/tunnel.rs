@@ -13,9 +13,9 @@ use orch_lab::story::stage::{SOON, Stage};
 use serde_json::Value;
 use xtask_base::wait;
 
-use crate::counters::Counters;
-use crate::harness::in_lab;
-use crate::harness::in_watched_lab;
+use crate::support::counters::Counters;
+use crate::support::harness::in_lab;
+use crate::support::harness::in_watched_lab;
 
 /// A server that discards what it receives. `nc` would end with its input, so the input comes from
 /// `sleep`, which never ends.

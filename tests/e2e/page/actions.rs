@@ -62,7 +62,7 @@ impl Visit<'_> {
         let file = format!("{}/{name}.context", n1.state().display());
         self.stage.orchctl(
             n1,
-            &format!("token create {name} {rights} --context {file}"),
+            &format!("token create {name} {rights} --context-file {file}"),
         )?;
         let script = format!(
             "unset DOCKER_HOST ORCH_HOST; export DOCKER_CONFIG={file}.d

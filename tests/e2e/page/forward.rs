@@ -16,7 +16,7 @@ impl Visit<'_> {
         if !rights.is_empty() {
             let file = format!("{}/{port}.context", manager.state().display());
             script = format!(
-                "set -e; orchctl token create t{port} {rights} --context {file} >&2
+                "set -e; orchctl token create t{port} {rights} --context-file {file} >&2
                  unset DOCKER_HOST ORCH_HOST; export DOCKER_CONFIG={file}.d
                  orchctl context import prod {file} >&2; export DOCKER_CONTEXT=prod"
             );

@@ -10,8 +10,8 @@ use orch_lab::story::stage::{Stage, contains};
 use xtask_base::wait::{self, secs};
 
 use super::{Browser, PORT, Server, Visit};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const UP: &str = "orchctl compose up --wait --sleep-after 1h";

@@ -7,8 +7,8 @@ use orch_lab::lab::{self, CLIENT, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::{wait, workspace};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// Starts fail2ban with the packaged action, and with its files in the current directory.
 const FAIL2BAN: &str = r#"
@@ -67,7 +67,7 @@ fn fail2ban_on_a_worker_bans_a_client_on_all_nodes() -> Result<()> {
         stage.orchctl(manager, "api enable")?;
         stage.orchctl(
             manager,
-            &format!("token create bans --role bouncer --context {context}"),
+            &format!("token create bans --role bouncer --context-file {context}"),
         )?;
         typed(&format!("orchctl context import bans {context}"))?;
         contains(

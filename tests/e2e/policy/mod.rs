@@ -12,9 +12,9 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Options, probe};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
-use crate::names::{OUTSIDE, Resolver};
+use crate::networking::names::{OUTSIDE, Resolver};
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const PORT: u16 = 7000;
 const STACK: &str = "

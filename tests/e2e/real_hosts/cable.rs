@@ -5,8 +5,8 @@ use orch_lab::lab::host::set_link;
 use orch_lab::lab::{Kind, Options};
 use orch_lab::story::stage::contains;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// The lab fails if orchd logs an error.
 #[test]

@@ -5,8 +5,8 @@ use orch_lab::lab::{Host, Kind, Options};
 use orch_lab::story::stage::contains;
 use xtask_base::wait::secs;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// Only `guard` closes a port, and only `routed` restricts forwarded packets.
 const OWN_RULES: &str = "nft -f - <<END

@@ -28,10 +28,10 @@ use orch_lab::story::names;
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
-use crate::faults::Fault;
 use crate::guide;
 use crate::guide::reader::Reader;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const FIRST_PAGE: &str = "first-cluster.md";
 /// The port of the test's server in the lab's simulated Internet. No program on the hosts uses this

@@ -5,8 +5,8 @@ use orch_lab::lab::{Daemon, Kind, Options, host, servers};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::package::{self, Programs, VERSION};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const ADD: &str = "orchctl node add root@n1 root@n2 root@n3";
 /// Moves the laptop's package into a release, and makes a CA and a certificate for its server.
@@ -181,7 +181,7 @@ fn contexts_survive(stage: &Stage) -> Result<()> {
     let n1 = stage.host(1)?;
     stage.on_laptop(
         "orchctl api enable
-         orchctl -H ssh://root@n1 token create ci --role admin --context ci.context >/dev/null
+         orchctl -H ssh://root@n1 token create ci --role admin --context-file ci.context >/dev/null
          docker context import ci ci.context; docker node ls; docker -c ci node ls",
         &[],
     )?;

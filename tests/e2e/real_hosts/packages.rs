@@ -11,8 +11,8 @@ use xtask_base::package::{self, Programs, Size, VERSION};
 use xtask_base::workspace;
 
 use super::OPTIONS;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// The service's port in its container. [`PUBLISHED`] is the published port.
 const PORT: u16 = 7007;

@@ -4,8 +4,8 @@ use anyhow::{Context as _, Result, ensure};
 use orch_lab::lab::{Nat, Options, PRIVATE_ADDRESS, servers};
 use orch_lab::story::stage::Stage;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const FAULTS: &[Fault] = &[
     Fault::DisturbedUnderlay,

@@ -12,8 +12,8 @@ use xtask_base::cmd::Output;
 use xtask_base::wait::{self, secs};
 
 use super::USAGE_ERROR;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// The exit status that systemd reports for a missing program.
 const CANNOT_EXECUTE: u8 = 203;

@@ -1,12 +1,13 @@
 //! The guide's page about a VPN, with two nodes that accept no connections from outside.
 
 use anyhow::{Result, ensure};
-use orch_lab::lab::{self, CLIENT, Kind, Nat, Options, host, nebula, power, servers};
+use orch_lab::lab::wiring::nebula;
+use orch_lab::lab::{self, CLIENT, Kind, Nat, Options, host, power, servers};
 use orch_lab::story::stage::{Stage, contains};
 
-use crate::faults::Fault;
 use crate::guide::{self, reader::Reader};
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 #[test]
 fn nodes_behind_home_routers_join_through_a_vpn_and_return_after_a_reboot() -> Result<()> {

@@ -9,7 +9,7 @@ use orch_lab::story::stage::{Stage, contains};
 use xtask_base::engines::Engine;
 
 use super::{ADDRESS, log_in, start};
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 /// `build NAME TEXT` makes an image with that text in `/www/build`. `layer NAME` makes one of a
 /// single layer that no other image has.

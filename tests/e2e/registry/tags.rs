@@ -11,7 +11,7 @@ use xtask_base::cmd::Cmd;
 use xtask_base::wait::{self, secs};
 
 use super::{docker, log_in, start};
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 const APP: &str = "127.0.0.1:5000/app:latest";
 /// Docker's CLI 29 sends `--image` as older ones do with this flag: without a digest.

@@ -5,9 +5,9 @@ use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::group::three_managers;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group::three_managers;
+use crate::support::harness::in_lab_with;
 
 /// Fails four times, after 300 lines, and then stays up.
 const CRASH: &str = "echo >>/data/runs; run=$(wc -l </data/runs); seq 300; echo run $run; \

@@ -12,10 +12,10 @@ use tempfile::TempDir;
 use xtask_base::cmd::{Background, Cmd, Output};
 use xtask_base::wait;
 
-use crate::clients;
-use crate::group::{await_managers, nodes};
-use crate::harness::in_lab;
-use crate::trust::await_renewed;
+use crate::cluster::clients;
+use crate::security::trust::await_renewed;
+use crate::support::group::{await_managers, nodes};
+use crate::support::harness::in_lab;
 
 const PORT: u16 = 8888;
 /// The configuration of CFSSL: it signs certificates for nodes, which are valid for 90 days as is

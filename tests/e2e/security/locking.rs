@@ -13,8 +13,8 @@ use serde_json::Value;
 use xtask_base::cmd::Output;
 use xtask_base::{wait, workspace};
 
-use crate::group::{await_managers, three_managers};
-use crate::harness::{in_lab, on_hosts};
+use crate::support::group::{await_managers, three_managers};
+use crate::support::harness::{in_lab, on_hosts};
 
 /// Bytes by which a private key is found in a file: as PEM text, or as DER (RFC 5915, P-256).
 const PRIVATE_KEYS: [&[u8]; 2] = [b"PRIVATE KEY", &[0x30, 0x6b, 2, 1, 1, 4, 0x20]];

@@ -9,9 +9,9 @@ use orch_lab::lab::{Host, Options};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
 use crate::guide::reader::Reader;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const STACK: &str = "
 services:
@@ -107,7 +107,7 @@ impl Ci<'_> {
             .to_string();
         let create = format!(
             "token create ci --role deployer --stack shop,site --network proxy --port 8080-8111 \
-             --expires 90d --context {file}"
+             --expires 90d --context-file {file}"
         );
         contains(&stage.refused(follower, &create)?, &["orchctl api enable"])?;
         contains(

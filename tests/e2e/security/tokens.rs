@@ -6,7 +6,7 @@ use orch_lab::lab::Options;
 use orch_lab::lab::projects::Project;
 use orch_lab::story::stage::contains;
 
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 const SETUP: &str = r#"
 cat >compose.yaml <<'END'
@@ -38,7 +38,7 @@ printf 'RESTIC_REPOSITORY=%s/repository\nRESTIC_PASSWORD=secret\n' $PWD |
     orchctl secret create offsite -
 docker volume create blog_data
 orchctl token create ci --role deployer --stack shop --expires 1s --context-file ci.context
-orchctl token create dev --role viewer --context dev.context
+orchctl token create dev --role viewer --context-file dev.context
 docker context import old dev.context; orchctl token context dev dev.context
 orchctl -c old node ls 2>&1 | grep revoked
 docker context import ci ci.context; docker context import dev dev.context

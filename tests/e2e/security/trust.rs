@@ -12,11 +12,11 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::cmd::{Cmd, Output};
 use xtask_base::wait;
 
-use crate::clients;
-use crate::faults::Fault;
-use crate::group::{await_managers, leader, nodes};
-use crate::harness::{in_lab, in_watched_lab, on_hosts};
-use crate::survival::{clock, set_clock};
+use crate::cluster::clients;
+use crate::cluster::survival::{clock, set_clock};
+use crate::support::faults::Fault;
+use crate::support::group::{await_managers, leader, nodes};
+use crate::support::harness::{in_lab, in_watched_lab, on_hosts};
 
 fn managers_and_a_worker() -> Options {
     Options {

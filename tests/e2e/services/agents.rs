@@ -10,7 +10,7 @@ use orch_lab::lab::place::inspect;
 use orch_lab::story::names;
 use serde_json::Value;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 const HOSTS: u8 = 3;
 const SOCKET: &str = "/var/run/docker.sock";

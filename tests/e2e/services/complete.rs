@@ -9,7 +9,7 @@ use orch_lab::lab::{self, Daemon};
 use orch_lab::story::stage::{self, SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::harness::{in_lab, in_shared_swarm, in_swarm};
+use crate::support::harness::{in_lab, in_shared_swarm, in_swarm};
 
 #[test]
 fn service_logs_has_all_60000_lines_for_a_reader_that_begins_late() -> Result<()> {

@@ -10,7 +10,7 @@ use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::cmd::Cmd;
 use xtask_base::wait;
 
-use crate::harness::{in_swarm, refused};
+use crate::support::harness::{in_swarm, refused};
 
 const SECRET: &str = "only-containers-read-this";
 

@@ -1,15 +1,17 @@
 //! Logs of tasks, read on any manager.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use orch_lab::lab::{self, Daemon, host::set_link};
 use orch_lab::story::stage::{SOON, Stage, contains};
+use serde_json::{Map, json};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::group::{leader, nodes, three_managers};
-use crate::harness::in_watched_lab;
+use crate::support::faults::Fault;
+use crate::support::group::{leader, nodes, three_managers};
+use crate::support::harness::{in_swarm, in_watched_lab};
 
 /// A container that prints one word to standard output and one to standard error, and then sleeps.
 const TALK: [&str; 4] = [
@@ -128,5 +130,47 @@ fn service_logs_come_from_every_reachable_host_and_name_their_task() -> Result<(
         contains(&read.stderr, &["cannot be read: its node is down"])?;
         contains(&read.stdout, &["@n1", "@n2", "| said"])?;
         set_link(n3, true)
+    })
+}
+
+#[test]
+fn all_logs_of_thirty_services_come_over_one_connection() -> Result<()> {
+    const SERVICES: usize = 30;
+    const LINES: usize = 200;
+    in_swarm(2, |stage| {
+        let n1 = stage.host(1)?;
+        let service = json!({
+            "image": "busybox:1.35",
+            "command": ["seq", LINES.to_string()],
+            "deploy": {"restart_policy": {"condition": "none"}},
+        });
+        let services = (0..SERVICES).map(|number| (format!("s{number}"), service.clone()));
+        let file = json!({"services": Map::from_iter(services)});
+        let deploy = format!("echo '{file}' | orchctl stack deploy --detach -c - many");
+        lab::shell(n1, &deploy).ok()?;
+        // The first command ends with the last task.
+        for command in [
+            "compose -p many logs -f",
+            "compose -p many logs",
+            "stack logs many",
+        ] {
+            let orchctl = lab::orchctl_for(n1, Duration::from_secs(300));
+            let output = orchctl.words("--debug").words(command).output()?;
+            ensure!(output.success(), "{command}: {}", output.stderr);
+            let mut counts = BTreeMap::new();
+            for line in output.stdout.lines() {
+                let (task, number) = line.split_once('|').context("a line with a label")?;
+                let count = counts.entry(task.trim()).or_insert(0);
+                *count += 1;
+                ensure!(number.trim() == count.to_string(), "{command}: {line}");
+            }
+            let is_complete = counts.values().eq(&[LINES; SERVICES]);
+            ensure!(is_complete, "{command}: {counts:?}");
+            // Each request has a connection of its own.
+            let requests = output.stderr.lines().filter(|line| line.contains("logs"));
+            let requests = Vec::from_iter(requests.filter(|line| line.starts_with("debug:")));
+            ensure!(requests.len() == 1, "{command}: {requests:#?}");
+        }
+        Ok(())
     })
 }

@@ -9,7 +9,7 @@ use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 fn docker(host: Host, words: &str) -> Result<String> {
     lab::docker(host, Daemon::Orchd).words(words).ok()

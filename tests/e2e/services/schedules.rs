@@ -10,9 +10,9 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, probe};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::group::{await_managers, leader, three_managers};
 use crate::guide::{OF_SCHEDULES, play, reader::Reader};
-use crate::harness::in_lab;
+use crate::support::group::{await_managers, leader, three_managers};
+use crate::support::harness::in_lab;
 
 /// Seconds between two runs of a job with the schedule `OFTEN`.
 const PERIOD: u64 = 3;

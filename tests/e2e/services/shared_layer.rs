@@ -13,7 +13,7 @@ use orch_lab::lab::{Daemon, Host};
 use orch_lab::story::stage::SOON;
 use xtask_base::wait;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 const SLOW_ENGINE: &str = "/run/slow-engine.sock";
 /// Two images that differ only in their configuration.

@@ -7,7 +7,7 @@ use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::{Stage, contains};
 use serde_json::Value;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// The lines of the job `prepare` in the compose file [`SHOP`]. A later deployment leaves out these
 /// lines and [`WAITS`].

@@ -7,7 +7,7 @@ use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::cluster::Task;
 use orch_lab::story::stage::Stage;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// A web server that answers with its host name, which is the start of its container's id. It
 /// ignores its stop signal, so the container runs until the end of the grace period.

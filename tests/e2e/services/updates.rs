@@ -9,7 +9,7 @@ use orch_lab::story::stage::{Stage, ensure};
 use xtask_base::cmd::Output;
 use xtask_base::wait::secs;
 
-use crate::harness::in_swarm;
+use crate::support::harness::in_swarm;
 
 /// Connections per second that clients open during updates to each of three targets: two services
 /// by name, and one published port. That makes about 200 in all.

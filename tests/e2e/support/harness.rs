@@ -8,9 +8,9 @@ use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::stage::{SOON, Stage};
 use xtask_base::wait;
 
-use crate::faults::Fault;
-use crate::group;
-use crate::watch::Watch;
+use crate::support::faults::Fault;
+use crate::support::group;
+use crate::support::watch::Watch;
 
 /// There can be only one lab at a time. So scenarios that run in the same process wait for this
 /// lock. `cargo xtask test e2e` runs each scenario in a process of its own, as if it were alone on

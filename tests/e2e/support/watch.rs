@@ -8,7 +8,7 @@ use orch_lab::lab::place::Place;
 use orch_lab::lab::probe::{self, Held};
 use orch_lab::lab::{CLIENT, Daemon, Host};
 
-use crate::faults::Fault;
+use crate::support::faults::Fault;
 
 /// The port on which test servers listen, on the hosts and on the machine `client`. No service
 /// publishes this port.

@@ -6,15 +6,16 @@ use anyhow::{Context as _, Result, ensure};
 use orch_ebpf_common::DropReason;
 use orch_lab::isolation::REPORT;
 use orch_lab::lab::volumes::inside;
-use orch_lab::lab::{self, Daemon, Host, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self, Daemon, Host};
 use orch_lab::story::stage::{SOON, contains};
 use xtask_base::cmd::Cmd;
 use xtask_base::wait;
 
 use super::Operator;
-use crate::faults::Fault;
-use crate::group;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group;
+use crate::support::harness::in_lab_with;
 
 const LEASE: Duration = Duration::from_secs(20);
 /// Appends the query of each request to a file, and then acknowledges it.

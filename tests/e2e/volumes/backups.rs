@@ -6,8 +6,8 @@ use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Host, Options, host};
 
 use super::{LISTING, ODD_FILES, Operator};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const SERVICE: &str = "orchctl service create -q --name db --init --mount src=db,dst=/data";
 const LABEL: &str = "orchctl service update -q db --label-add orch.volumes";

@@ -7,8 +7,8 @@ use orch_lab::story::stage::SOON;
 use xtask_base::wait;
 
 use super::{LISTING, ODD_FILES, Operator};
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const KEPT: &str = "../orchd-copies/*.trash/_data";
 const FILES: &str = "for name in resting rewritten mapped; do head -c 2M /dev/urandom >$name; done

@@ -8,9 +8,9 @@ use orch_lab::story::stage::contains;
 use xtask_base::wait::{self, secs};
 
 use super::Operator;
-use crate::faults::Fault;
-use crate::group;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group;
+use crate::support::harness::in_lab_with;
 
 const AUTOMATIC: &str = "--label orch.volumes.backup=@yearly \
     --label orch.volumes.recover.max-loss=1h --label orch.volumes.recover.after=10s";

@@ -7,8 +7,8 @@ use orch_lab::sleep;
 use xtask_base::engines::Engine;
 
 use super::Operator;
-use crate::faults::Fault;
-use crate::harness::{in_lab, in_lab_with};
+use crate::support::faults::Fault;
+use crate::support::harness::{in_lab, in_lab_with};
 
 const CREATE: &str = "orchctl service create -q --update-monitor 1ms -l orch.volumes=move";
 const SLEEPER: &str = "--name br_db -l com.docker.stack.namespace=br -l orch.sleep.after=1h";

@@ -4,7 +4,7 @@ use anyhow::Result;
 use orch_lab::lab::{self, Daemon, Options};
 
 use super::Operator;
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 /// Notes how many processes of an earlier run it meets. Of its own three, one is an orphan without
 /// an environment that ignores SIGTERM, and one is an orphan in another session.

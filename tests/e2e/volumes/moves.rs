@@ -5,7 +5,7 @@ use orch_lab::lab::volumes::{MMAP_WRITER, inside, use_old_rsync};
 use orch_lab::lab::{self, Host, Options};
 
 use super::{LISTING, ODD_FILES, Operator, verification};
-use crate::harness::in_lab;
+use crate::support::harness::in_lab;
 
 const CREATE: &str = "orchctl service create -q --stop-grace-period 5s --restart-delay 100ms";
 

@@ -8,8 +8,8 @@ use orch_lab::lab::{self, Daemon, Host, Options};
 use xtask_base::wait::{self, secs};
 
 use super::Operator;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// Acknowledges each write in a ledger outside of the volume. While `hold` exists, it does not
 /// stop.

@@ -5,8 +5,8 @@ use orch_lab::lab::volumes::inside;
 use orch_lab::lab::{self, Daemon, Options};
 
 use super::Operator;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const SCHEDULE: &str = "orchctl swarm backup-schedule";
 

@@ -8,8 +8,8 @@ use orch_lab::story::stage::contains;
 use xtask_base::wait::secs;
 
 use super::Operator;
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 const PROJECT: &str = "tests/e2e/volumes/shop";
 const CONTENTS: &str =

@@ -9,8 +9,8 @@ use orch_lab::lab::{self, Options};
 use orch_lab::sleep::{await_stopped, connect, get};
 use orch_lab::story::stage::contains;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 const ROUNDS: usize = 20;

@@ -12,9 +12,9 @@ use orch_lab::lab::{self, Daemon, Options};
 use orch_lab::sleep::{self, await_stopped, connect, get};
 use orch_lab::story::stage::Stage;
 
-use crate::faults::Fault;
-use crate::group::leader;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group::leader;
+use crate::support::harness::in_lab_with;
 use crate::volumes::Operator;
 
 /// Responds with the number of its requests, which PostgreSQL counts.

@@ -7,8 +7,8 @@ use orch_lab::sleep::{connect, get};
 use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 use crate::usage::entry;
 use crate::volumes::Operator;
 

@@ -5,8 +5,8 @@ use orch_lab::lab::Options;
 use orch_lab::lab::projects::Project;
 use orch_lab::story::stage::contains;
 
-use crate::faults::Fault;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::harness::in_lab_with;
 
 /// The names under which a service gets 20 writes each.
 const NAMES: &str = "$service tasks.$service $service.shared";

@@ -45,7 +45,7 @@ services:
     init: true
     expose: [80]
     healthcheck: {test: "true", interval: 1s}
-    volumes: ["data:/data", "./uploads:/uploads", "/bin/busybox:/bin/sh:ro"]
+    volumes: ["data:/data", "./uploads:/uploads", "/var/cache/orchd-lab/busybox/bin/busybox:/bin/sh:ro"]
 volumes:
   data:
 END

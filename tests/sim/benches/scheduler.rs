@@ -6,7 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use orch_core::ids::{NetworkId, NodeId, ServiceId, TaskId};
+use orch_core::base::ids::{NetworkId, NodeId, ServiceId, TaskId};
+use orch_core::base::scope::Scope;
+use orch_core::base::time::Timestamp;
 use orch_core::objects::node::{
     Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role,
 };
@@ -15,11 +17,9 @@ use orch_core::objects::task::{
     ContainerSpec, NetworkAttachment, ResourceAmounts, Resources, TaskOwner, TaskSpec, TaskStatus,
 };
 use orch_core::objects::{Labels, Meta, Service, ServiceSpec, SlotId, Task};
-use orch_core::schedule;
-use orch_core::scope::Scope;
 use orch_core::store::{Change, Entropy, Object, State, Tx};
-use orch_core::task_state::TaskState;
-use orch_core::time::Timestamp;
+use orch_core::tasks::schedule;
+use orch_core::tasks::task_state::TaskState;
 
 /// The same allocator as in the daemon, so that the measured speed is that of the daemon.
 #[global_allocator]

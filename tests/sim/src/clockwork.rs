@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_core::ids::ServiceId;
+use orch_core::base::ids::ServiceId;
+use orch_core::base::time::Timestamp;
 use orch_core::objects::{Move, Service};
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 
 use super::user::options::PERIOD;
 use super::{Check, Violation, ensure, memory};

@@ -4,15 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use orch_core::ids::{NodeId, TaskId};
-use orch_core::level::Level;
+use orch_core::base::ids::{NodeId, TaskId};
 use orch_core::objects::node::Availability;
 use orch_core::objects::options::node::DrainOrder;
 use orch_core::objects::service::UpdateOrder;
 use orch_core::objects::task::TaskOwner;
-use orch_core::objects::{Takeover, Task};
+use orch_core::objects::{Reason, Task};
 use orch_core::store::State;
-use orch_core::task_state::{DesiredState, TaskState};
+use orch_core::tasks::task_state::{DesiredState, TaskState};
 
 use super::drains::{node_of, slot_of};
 use super::{Check, Excuse, Violation, ensure, placement, user};
@@ -61,8 +60,6 @@ impl Data {
                 self.task_stays_with_its_data(before, after, task)?;
             }
             match change.old {
-                // The entry that raises the level has decided by the old rules.
-                Some(_) if before.level() < Level::FOURTH => {}
                 Some(old) => lost_task_stops_only_for_a_replacement(after, old, task)?,
                 None => stateful_task_outlasts_a_short_outage(after, task)?,
             }
@@ -86,14 +83,10 @@ impl Data {
             };
             let wanted = before.task(&task.id).filter(|old| old.is_wanted());
             if let (Some(replica), Some(node)) = (replica_with_volume(task), &task.node)
-                && after.level() >= Level::FOURTH
                 && task.has_started()
                 && is_alone()
             {
-                // In the entry that raises the level, it may have ended before claims were kept.
-                let has_just_ended = wanted.is_some()
-                    && task.status.state.is_terminal()
-                    && before.level() >= Level::FOURTH;
+                let has_just_ended = wanted.is_some() && task.status.state.is_terminal();
                 if task.is_wanted() || has_just_ended {
                     self.last_used.insert(replica, node.clone());
                 } else if wanted.is_some_and(|old| !old.has_started())
@@ -192,7 +185,7 @@ fn may_overlap(state: &State, task: &Task) -> bool {
 
 /// Checks a new task: a failover does not begin early for a task that has started with a volume.
 fn stateful_task_outlasts_a_short_outage(state: &State, new: &Task) -> Result<(), Violation> {
-    if new.takeover != Some(Takeover::Failover) || !new.is_wanted() || !has_volume(new) {
+    if new.takeover() != Some(Reason::Failover) || !new.is_wanted() || !has_volume(new) {
         return Ok(());
     }
     for old in slot_of(state, new).filter(|old| old.is_serving()) {

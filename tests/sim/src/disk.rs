@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use orch_core::consensus::{
+use orch_core::base::planted::{self, Fault};
+use orch_core::cluster::consensus::{
     Batch, Entry, EntryId, HardState, LogError, LogStore, Restored, Snapshot,
 };
-use orch_core::planted::{self, Fault};
 
 use super::{Check, Violation, ensure};
 

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_core::ids::ServiceId;
+use orch_core::base::ids::ServiceId;
 use orch_core::objects::node::{Availability, NodeState};
 use orch_core::objects::options::node::DrainOrder;
 use orch_core::objects::{Node, SlotId, Task};
-use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::State;
-use orch_core::task_state::DesiredState;
+use orch_core::tasks::orchestrate::is_up_to_date;
+use orch_core::tasks::task_state::DesiredState;
 
 use super::{Check, Excuse, Violation, clockwork, ensure};
 
@@ -41,7 +41,7 @@ pub(super) fn keep_their_word(before: &State, after: &State) -> Result<(), Viola
         // One entry may complete a takeover, and begin an update that discards the new task.
         let mut others = slot_of(before, task).chain(slot_of(after, task));
         let is_taken_over =
-            others.any(|new| new.id != task.id && new.is_wanted() && new.takeover.is_some());
+            others.any(|new| new.id != task.id && new.is_wanted() && new.takes_over);
         if !replaced
             && Excuse::NotStoppedByDrain.given(is_taken_over || !is_up_to_date(service, task))
         {

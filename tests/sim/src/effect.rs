@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use orch_core::consensus::{Batch, MembershipChange, Message};
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::consensus::{Batch, MembershipChange, Message};
 
 use super::intent::{Intent, Outcome};
 

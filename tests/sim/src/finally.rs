@@ -4,26 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use orch_core::base::ids::TaskId;
+use orch_core::cluster::level::Level;
 use orch_core::control;
-use orch_core::health::is_on_lost_node;
-use orch_core::ids::TaskId;
-use orch_core::level::Level;
-use orch_core::network::Family;
+use orch_core::monitoring::health::is_on_lost_node;
+use orch_core::networking::network::Family;
 use orch_core::objects::Operation;
 use orch_core::objects::node::{NodeState, Role};
 use orch_core::objects::operation::Phase;
 use orch_core::objects::service::{ServiceMode, UpdateState};
 use orch_core::objects::task::RestartCondition;
 use orch_core::objects::{Network, Node, Service, SlotId, Task};
-use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::State;
-use orch_core::task_state::{DesiredState, TaskState};
+use orch_core::tasks::orchestrate::is_up_to_date;
+use orch_core::tasks::task_state::{DesiredState, TaskState};
 
 use super::drains::slot_of;
 use super::host::Host;
 use super::ledger::Ledger;
 use super::manager::Manager;
-use super::{Check, Excuse, Violation, data, ensure, floating, placement, release, user};
+use super::{Check, Excuse, Violation, data, ensure, floating, placement, user};
 
 /// A service's tasks by slot, without those that are to be removed.
 type Slots<'a> = BTreeMap<SlotId, Vec<&'a Task>>;
@@ -121,15 +121,9 @@ pub(super) fn managers_agree(
         };
         running.insert(manager.id);
         leaders += usize::from(process.leads());
-        // While the cluster has the first level, managers of the first release may drop fields that
-        // they do not know. So the comparison of states then ignores these fields.
-        let agrees = match state.level() {
-            Level::FIRST => release::agree(&process.state, state),
-            _ => process.state == *state,
-        };
         ensure!(
             Check::ManagersAgree,
-            agrees && process.applied == ledger.last,
+            process.state == *state && process.applied == ledger.last,
             "the manager on {host} is at entry {} of {}",
             process.applied,
             ledger.last

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use orch_core::consensus::Group;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, AddressCommand, Command, ControlError};
-use orch_core::level::Level;
 use orch_core::objects::floating::{AddressReport, AddressReports, Announce, Claim, Obstacle};
 use orch_core::objects::node::{Availability, Role};
 use orch_core::objects::{FloatingIp, Node};
@@ -26,7 +25,7 @@ pub(super) fn act(
     dice: &mut Dice,
 ) -> Option<Result<(), ControlError>> {
     let digit = tx.cluster().and_then(|c| c.id.as_str().bytes().last());
-    if tx.level() < Level::CURRENT || digit.is_none_or(|digit| digit % 4 != 3) || dice.percent(80) {
+    if digit.is_none_or(|digit| digit % 4 != 3) || dice.percent(80) {
         return None;
     }
     let (last, constraints) = dice.pick(&ADDRESSES)?;

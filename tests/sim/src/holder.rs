@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::TaskId;
-use orch_core::lease::{Fence, Renewal};
-use orch_core::time::Timestamp;
+use orch_core::base::ids::TaskId;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::volumes::lease::{Fence, Renewal};
 
 #[derive(Debug, Default)]
 pub(super) struct Holder {

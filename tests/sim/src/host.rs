@@ -5,19 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use orch_core::agent::{self, Action, Container, ContainerState, Exit, Health, Refusal, Step};
-use orch_core::dispatch::{
+use orch_core::base::ids::{NodeId, TaskId};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::{
     Assignment, Baseline, Message, SessionError, SessionReceiver, TaskReport,
 };
-use orch_core::ids::{NodeId, TaskId};
-use orch_core::lease::Renewal;
-use orch_core::level::Level;
+use orch_core::cluster::level::Level;
 use orch_core::objects::node::Role;
 use orch_core::objects::operation::VolumeReport;
 use orch_core::objects::options::primary::PrimaryAnswer;
 use orch_core::objects::task::TaskStatus;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
+use orch_core::tasks::agent::{
+    self, Action, Container, ContainerState, Exit, Health, Refusal, Step,
+};
+use orch_core::volumes::lease::Renewal;
 
 use super::holder::Holder;
 use super::user::volumes;
@@ -63,6 +65,10 @@ pub(super) struct Host {
     pub connected: Option<(usize, u64)>,
     /// Whether the host is about to become a manager.
     pub enrolling: bool,
+    /// The raft id of its last request to enroll. Earlier requests may still be under way.
+    pub awaited_id: Option<u64>,
+    /// The raft id that its node had when a request to enroll was refused.
+    pub conflicting_id: Option<u64>,
     /// Endpoints of containers that users attached to networks.
     pub endpoints: BTreeSet<String>,
     /// The engine's containers, which keep running without the daemon.
@@ -98,6 +104,8 @@ impl Host {
             last_arrival: Timestamp::default(),
             connected: None,
             enrolling: false,
+            awaited_id: None,
+            conflicting_id: None,
             endpoints: BTreeSet::new(),
             containers: BTreeMap::new(),
             disk: Default::default(),
@@ -240,7 +248,7 @@ impl Host {
             .map(Arc::as_ref);
         let unknown = || {
             TaskStatus::new(
-                orch_core::task_state::TaskState::Assigned,
+                orch_core::tasks::task_state::TaskState::Assigned,
                 Default::default(),
                 "",
             )
@@ -406,13 +414,8 @@ impl Host {
         }
     }
 
-    /// Prepares for the messages of a new session. Returns the summary that opens it, which is
-    /// empty if the host's release sends none.
+    /// Prepares for the messages of a new session. Returns the summary that opens it.
     pub(super) fn resume(&mut self) -> Vec<u8> {
-        if self.level < Level::FIFTH {
-            self.receiver = SessionReceiver::default();
-            return Vec::new();
-        }
         let baseline = Baseline::new(self.saved.clone());
         let summary = baseline.summary();
         self.receiver = SessionReceiver::new(baseline);

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use orch_core::consensus::Group;
-use orch_core::control::{self, AttachRequest, ControlError, InitCluster};
-use orch_core::dispatch::TaskReport;
-use orch_core::fitness::{FitnessReport, HostFault, report_fitness};
-use orch_core::ids::{ClusterId, NodeId};
-use orch_core::level::Level;
+use orch_core::base::ids::{ClusterId, NodeId};
+use orch_core::cluster::consensus::Group;
+use orch_core::cluster::dispatch::TaskReport;
+use orch_core::cluster::fitness::{FitnessReport, HostFault, report_fitness};
+use orch_core::cluster::level::Level;
+use orch_core::control::{
+    self, AttachRequest, ControlError, Enrollment, EnrollmentOutcome, InitCluster,
+};
 use orch_core::objects::cluster::{JoinTokens, RootCa};
 use orch_core::objects::disk::DiskVolumes;
 use orch_core::objects::floating::AddressReports;
@@ -63,9 +65,7 @@ pub(super) enum Intent {
     Enroll {
         node: NodeId,
         host: usize,
-        raft_id: u64,
-        address: SocketAddr,
-        level: Level,
+        request: Enrollment,
     },
     /// Promote a node to a manager.
     Promote(NodeId),
@@ -142,7 +142,7 @@ impl Intent {
                 Ok(())
             }
             Self::Storage(node, reports) => {
-                orch_core::volume_lifecycle::report(tx, node, reports.clone());
+                orch_core::volumes::volume_lifecycle::report(tx, node, reports.clone());
                 Ok(())
             }
             Self::Copies(node, copies) => report_copies(tx, node, copies),
@@ -153,13 +153,7 @@ impl Intent {
                 control::detach(tx, node, endpoint);
                 Ok(())
             }
-            Self::Enroll {
-                node,
-                raft_id,
-                address,
-                level,
-                ..
-            } => control::enroll(tx, node, (*raft_id, *address), *level),
+            Self::Enroll { node, request, .. } => enroll(tx, node, *request),
             Self::Promote(node) => set_role(tx, node, Role::Manager, group),
             Self::Demote(node) => set_role(tx, node, Role::Worker, group),
             Self::RemoveNode { node, .. } => control::remove_node(tx, node, true),
@@ -212,6 +206,14 @@ fn report_copies(tx: &mut Tx<'_>, node: &NodeId, copies: &DiskVolumes) -> Result
         ..HostVolumes::of(untracked.collect())
     };
     control::report_volumes(tx, node, volumes)
+}
+
+/// A conflict counts as a refusal, after which the host asks again.
+fn enroll(tx: &mut Tx<'_>, node: &NodeId, request: Enrollment) -> Result<(), ControlError> {
+    match control::enroll(tx, node, request)? {
+        EnrollmentOutcome::Enrolled => Ok(()),
+        EnrollmentOutcome::Conflict(_) => Err(ControlError::OutOfSequence),
+    }
 }
 
 fn set_role(tx: &mut Tx<'_>, id: &NodeId, role: Role, group: &Group) -> Result<(), ControlError> {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use orch_core::ids::{NetworkId, ServiceId};
-use orch_core::network::{self, Backend, DesiredNetwork, Family, Frontend};
+use orch_core::base::ids::{NetworkId, ServiceId};
+use orch_core::networking::network::{self, Backend, DesiredNetwork, Family, Frontend};
+use orch_core::networking::primary;
 use orch_core::objects::service::{EndpointMode, PublishMode, UpdateOrder};
 use orch_core::objects::task::TaskOwner;
-use orch_core::objects::{Node, Service, SlotId, Takeover, Task};
-use orch_core::primary;
+use orch_core::objects::{Node, Reason, Service, SlotId, Task};
 use orch_core::store::{Change, Object, ObjectKey, State};
-use orch_core::task_state::{Actor, DesiredState, TaskState, may_move};
+use orch_core::tasks::task_state::{Actor, DesiredState, TaskState, may_move};
 
 use super::{Check, Excuse, Violation, drains, ensure, user};
 
@@ -75,7 +75,7 @@ fn predecessors_have_stopped(
         let node = other.node.as_ref().and_then(|id| after.node(id));
         let alive = !other.is_given_up && node.is_some_and(|n| n.unfit.is_none());
         // `world::storage` checks that the target of an aborted move never starts its task.
-        let is_unused = other.takeover == Some(Takeover::Move)
+        let is_unused = other.takeover() == Some(Reason::Move)
             && other.desired == DesiredState::Remove
             && other.node != task.node;
         ensure!(
@@ -100,12 +100,14 @@ fn birth_is_legal(new: &Task) -> Result<(), Violation> {
         "a task is created as {:?}: {new:#?}",
         new.status.state
     );
-    let reason = new.replaces.as_ref().map(|replacement| replacement.reason);
     ensure!(
         Check::TaskCreation,
-        new.takeover
-            .is_none_or(|takeover| reason == Some(takeover.into())),
-        "managers of level 4 would read another reason: {new:#?}"
+        !new.takes_over
+            || matches!(
+                new.reason(),
+                Some(Reason::Update | Reason::Failover | Reason::Move)
+            ),
+        "a task takes over for another reason: {new:#?}"
     );
     Ok(())
 }
@@ -205,7 +207,7 @@ fn one_wanted_task_per_slot(state: &State) -> Result<(), Violation> {
                 || drains::may_overlap(state, id, slot)
                 || state
                     .tasks_of(Some(id))
-                    .any(|t| t.slot() == Some(slot) && t.is_wanted() && t.takeover.is_some())
+                    .any(|t| t.slot() == Some(slot) && t.is_wanted() && t.takes_over)
         };
         ensure!(
             Check::OneTaskPerSlot,

@@ -3,15 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_core::level::Level;
+use orch_core::base::time::Timestamp;
 use orch_core::store::{self, Change, State};
-use orch_core::time::Timestamp;
 
 use super::clockwork::Clockwork;
 use super::data::Data;
 use super::shop::lease::Recoveries;
 use super::shop::primary::Claims;
-use super::{Check, Violation, drains, ensure, invariants, placement, release};
+use super::{Check, Violation, drains, ensure, invariants, placement};
 
 /// Number of past states that are kept, to compare snapshots with them.
 const KEPT: usize = 4096;
@@ -99,8 +98,8 @@ impl Ledger {
         self.hash = fnv(self.hash, data);
         if !data.is_empty() {
             self.contents.insert(content(data), index);
-            let changes: Vec<Change> = store::decode(data, Level::CURRENT)
-                .map_err(|e| Violation::error(format!("decode: {e}")))?;
+            let changes: Vec<Change> =
+                store::decode_entry(data).map_err(|e| Violation::error(format!("decode: {e}")))?;
             let before = self.state.clone();
             self.state
                 .apply(index, changes.clone())
@@ -148,7 +147,7 @@ impl Ledger {
         let known = self.states.get(&index);
         ensure!(
             Check::SnapshotMatchesLog.given(known.is_some()),
-            known.is_none_or(|known| release::agree(known, state)),
+            known.is_none_or(|known| known == state),
             "the snapshot of entry {index} is not the state after it"
         );
         Ok(())

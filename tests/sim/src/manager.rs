@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use orch_core::consensus::Batch;
-use orch_core::lead::Moment;
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::consensus::Batch;
+use orch_core::cluster::lead::Moment;
 
 use super::disk::Disk;
 use super::process::Process;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::node::{Availability, NodeState};
 use orch_core::objects::options::placement::GROUP;
 use orch_core::objects::{GenericAmounts, GenericResource, Node, SlotId, Task};
 use orch_core::store::{Change, Object, State};
-use orch_core::task_state::{DesiredState, TaskState};
+use orch_core::tasks::task_state::{DesiredState, TaskState};
 
 use super::drains::slot_of;
 use super::{Check, Excuse, Violation, ensure};
@@ -145,7 +145,7 @@ pub(super) fn fits_somewhere(state: &State, task: &Task) -> bool {
         let meant = !is_made_for_a_node(task) || task.node.as_ref() == Some(&node.id);
         // A node whose orchd is too old for the cluster's level gets no tasks, as it may misread
         // their data.
-        meant && is_open(node) && node.level() >= state.level()
+        meant && is_open(node) && !node.is_below(state.level())
     };
     let fits = |node: &Node| takes(node) && has_room(state, node, task);
     let mut group = group_nodes(state, task);
@@ -183,7 +183,7 @@ fn is_taken_over(state: &State, old: &Task) -> bool {
     slot_of(state, old).any(|new| {
         new.id != old.id
             && new.node == old.node
-            && new.takeover.is_some()
+            && new.takes_over
             && new.desired == DesiredState::Ready
     })
 }

@@ -9,17 +9,15 @@ mod nodes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use orch_core::consensus::{
+use orch_core::base::ids::NodeId;
+use orch_core::base::planted::{self, Fault};
+use orch_core::cluster::consensus::{
     Committed, ConsensusError, Effects, Group, Input, Leadership, Member, Settings, Step,
 };
-use orch_core::dispatch::Publication;
-use orch_core::ids::NodeId;
-use orch_core::lead::{Act, Lead, Moment};
-use orch_core::level::Level;
-use orch_core::planted::{self, Fault};
+use orch_core::cluster::dispatch::Publication;
+use orch_core::cluster::lead::{Act, Lead, Moment};
+use orch_core::cluster::level::Level;
 use orch_core::store::{self, Change, DecodeError, Entropy, State, Tx};
-
-use serde::de::DeserializeOwned;
 
 use self::nodes::Feed;
 use super::dice::Dice;
@@ -87,7 +85,9 @@ impl Process {
         disk.check()?;
         let snapshot = disk.newest();
         let applied = snapshot.get_metadata().index;
-        let (state, outdated) = match release::read(level, &snapshot.data) {
+        let state = release::check(level, &snapshot.data)
+            .and_then(|()| store::decode_state(&snapshot.data));
+        let (state, outdated) = match state {
             Ok(state) => (state, false),
             Err(DecodeError::Newer(_)) => (State::default(), true),
             Err(error) => return Err(broken("a snapshot cannot be read", error)),
@@ -252,11 +252,15 @@ impl Process {
 
     /// Decodes committed data. Returns `None` if this data, or an earlier entry, needs a newer
     /// orchd.
-    fn decode<T: DeserializeOwned>(&mut self, data: &[u8]) -> Result<Option<T>, Violation> {
+    fn decode<T>(
+        &mut self,
+        data: &[u8],
+        decode: fn(&[u8]) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, Violation> {
         if self.outdated {
             return Ok(None);
         }
-        match release::read(self.level, data) {
+        match release::check(self.level, data).and_then(|()| decode(data)) {
             Ok(content) => Ok(Some(content)),
             Err(DecodeError::Newer(_)) => {
                 self.outdated = true;
@@ -270,7 +274,7 @@ impl Process {
     fn apply(&mut self, committed: Committed, out: &mut Vec<Effect>) -> Result<(), Violation> {
         match committed {
             Committed::Snapshot { index, data } => {
-                let Some(state) = self.decode(&data)? else {
+                let Some(state) = self.decode(&data, store::decode_state)? else {
                     return Ok(());
                 };
                 self.state = state;
@@ -286,7 +290,7 @@ impl Process {
             } => {
                 if data.is_empty() {
                     self.follow_members(out);
-                } else if let Some(changes) = self.decode::<Vec<Change>>(&data)? {
+                } else if let Some(changes) = self.decode(&data, store::decode_entry)? {
                     self.state
                         .apply(index, changes)
                         .map_err(|e| broken("an entry cannot be applied", e))?;
@@ -452,7 +456,9 @@ impl Process {
         changes: &[Change],
         intents: Vec<(Intent, Outcome)>,
     ) -> Result<(), Violation> {
-        let data = release::entry(self.level, &self.state, changes)?;
+        let data =
+            store::encode_entry(changes).map_err(|e| broken("an entry has no encoding", e))?;
+        let data = release::written_by(self.level, data);
         let tag = self.next_tag;
         self.next_tag = tag.wrapping_add(1);
         self.member.input(Input::Propose { tag, data });
@@ -480,7 +486,7 @@ impl Process {
         }
         let data = store::encode_state(&self.state)
             .map_err(|e| broken("a snapshot has no encoding", e))?;
-        let snapshot = self.member.snapshot(data);
+        let snapshot = self.member.snapshot(release::written_by(self.level, data));
         self.disk
             .compact(snapshot, settings.log_entries_for_slow_followers);
         self.snapshot_at = self.applied;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
 
 /// Events by time.
 #[derive(Debug)]

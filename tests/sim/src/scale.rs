@@ -14,16 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-use orch_core::consensus::Group;
+use orch_core::base::ids::{NodeId, TaskId};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::consensus::Group;
+use orch_core::cluster::dispatch::{
+    Baseline, Publication, SessionReceiver, SessionSender, TaskReport,
+};
+use orch_core::cluster::lead::{Act, Lead, Moment};
+use orch_core::cluster::level::Level;
 use orch_core::control::{self, ControlError};
-use orch_core::dispatch::{Baseline, Publication, SessionReceiver, SessionSender, TaskReport};
-use orch_core::ids::{NodeId, TaskId};
-use orch_core::lead::{Act, Lead, Moment};
-use orch_core::level::Level;
 use orch_core::objects::task::TaskStatus;
-use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::{Change, Entropy, State, Tx};
-use orch_core::time::Timestamp;
+use orch_core::tasks::orchestrate::is_up_to_date;
 
 use super::dice::Dice;
 use super::host::{Host, Wish};

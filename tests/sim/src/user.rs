@@ -9,10 +9,10 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use orch_core::consensus::Group;
+use orch_core::base::ids::{NetworkId, ServiceId};
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, ControlError};
-use orch_core::ids::{NetworkId, ServiceId};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::network::IpamConfig;
 use orch_core::objects::node::{Availability, Role};

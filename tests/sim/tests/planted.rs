@@ -5,7 +5,7 @@
 
 use std::panic;
 
-use orch_core::planted::{self, Fault};
+use orch_core::base::planted::{self, Fault};
 use orch_sim::{self as sim, Check, Options, Violation, Workload, disaster};
 
 /// The system's allocator would take an eighth of the time.

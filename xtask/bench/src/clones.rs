@@ -7,9 +7,9 @@ use orch_lab::lab::bank::Bank;
 use orch_lab::lab::projects::POSTGRES;
 use orch_lab::lab::{Lab, Options};
 
+use super::report::samples::{Aim, Metric, ORCHD, Samples, metric};
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, metric};
-use super::table::Limit;
 
 const RSYNC: &str = "local rsync";
 const ON_XFS: Metric = metric("longer `up` on XFS", "s").aim(Aim::Value(Limit::AtMost(5.0)));

@@ -10,12 +10,12 @@ use orch_lab::lab::host::set_link;
 use xtask_base::wait;
 
 use super::process::{self, Process, Usage};
-use super::results::Results;
+use super::report::results::Results;
+use super::report::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use super::report::statistics::Summary;
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
-use super::statistics::Summary;
 use super::swarm::{self, DOCKER, LONG, SLEEP, Swarm};
-use super::table::Limit;
 
 /// Number of tasks in the idle cluster.
 const TASKS: u64 = 60;

@@ -10,10 +10,10 @@ use anyhow::Result;
 use orch_lab::lab::projects::Project;
 use orch_lab::lab::{Daemon, Host, Lab, Options};
 
-use super::results::Results;
+use super::report::results::Results;
+use super::report::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
-use super::table::Limit;
 
 const TITLE: &str = "Compose projects and images";
 const PROJECT: &str = "xtask/lab/example/counter";

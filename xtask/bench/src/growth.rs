@@ -10,11 +10,11 @@ mod waiting;
 
 use anyhow::{Context, Result};
 
-use super::curves::{self, Curve};
 use super::in_process;
-use super::results::Results;
+use super::report::curves::{self, Curve};
+use super::report::results::Results;
+use super::report::samples::{ORCHD, Samples, metric};
 use super::run::Run;
-use super::samples::{ORCHD, Samples, metric};
 use super::swarm::{self, DOCKER, Kind, Swarm};
 use client::{CREATE, SHARED_NETWORK};
 

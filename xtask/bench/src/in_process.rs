@@ -5,8 +5,8 @@ use xtask_base::package::{UNIT, environment};
 use xtask_base::wait::secs;
 use xtask_base::workspace;
 
-use super::results::Results;
-use super::table::Table;
+use super::report::results::Results;
+use super::report::table::Table;
 
 /// `cargo xtask bench dispatch`: one manager sends updates to ten thousand hosts, in virtual time.
 pub fn dispatch() -> Result<Results> {

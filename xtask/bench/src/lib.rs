@@ -5,50 +5,30 @@
 
 #![allow(clippy::print_stdout, reason = "a task runner talks to its user")]
 
-mod balance;
 mod clones;
 mod cluster;
 mod compose;
-mod curves;
-mod datapath;
-mod failover;
-mod fixed_tunnel;
 mod growth;
-mod http;
 mod in_process;
-mod kernel;
-mod machine;
-mod many;
-mod measure;
 mod monitoring;
 mod nodes;
-mod paths;
-mod plain;
-mod plot;
-mod policy;
 mod process;
-mod programs;
-mod results;
+mod report;
 mod run;
-mod samples;
-mod scene;
-mod shares;
 mod sleep;
 mod starting;
-mod statistics;
 mod swarm;
-mod table;
+mod traffic;
 mod volumes;
-mod wireguard;
 
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
-use orch_lab::lab::congestion::{CUBIC, Cubic};
+use orch_lab::lab::wiring::congestion::{CUBIC, Cubic};
 use orch_lab::releases::Optimised;
 use xtask_base::{ebpf, setup, workspace};
 
-use machine::Machine;
-use results::Results;
+use report::machine::Machine;
+use report::results::Results;
 use run::Run;
 
 /// Smallest number of rounds for which results are saved. With fewer rounds, they are only printed.
@@ -141,7 +121,7 @@ impl Options {
             | (Compose, Some("commands"))
             | (Subject::Volumes, Some("clones"))
             | (Growth, Some("orchd")) => Ok(()),
-            (Datapath, only) if !datapath::select(only, has_earlier).is_empty() => Ok(()),
+            (Datapath, only) if !traffic::datapath::select(only, has_earlier).is_empty() => Ok(()),
             (_, Some(only)) => bail!("`bench {name}` has no part {only:?}: see --help for --only"),
         }
     }
@@ -157,7 +137,7 @@ impl Options {
 pub fn run(options: &Options) -> Result<()> {
     options.check()?;
     if options.saves() {
-        machine::require_commit()?;
+        report::machine::require_commit()?;
     }
     let mut run = Run {
         rounds: options.pairs,
@@ -218,22 +198,22 @@ fn prepare_lab(options: &Options) -> Result<Option<Cubic>> {
 
 fn measure(options: &Options, run: &mut Run) -> Result<Results> {
     match options.subject {
-        Subject::Datapath => datapath::run(run, options.seconds),
-        Subject::Programs => programs::run(),
+        Subject::Datapath => traffic::datapath::run(run, options.seconds),
+        Subject::Programs => traffic::programs::run(),
         Subject::Dispatch => in_process::dispatch(),
         Subject::Scheduler => in_process::scheduler(),
         Subject::Growth => growth::run(run, options.services),
-        Subject::Balance => balance::run(run),
+        Subject::Balance => traffic::balance::run(run),
         Subject::Cluster => cluster::run(run),
         Subject::Nodes => nodes::run(run),
         Subject::Starting => starting::run(run),
-        Subject::Shares => shares::run(run),
+        Subject::Shares => traffic::shares::run(run),
         Subject::Monitoring => monitoring::run(run),
         Subject::Compose => compose::run(run),
-        Subject::Failover => failover::run(run),
+        Subject::Failover => traffic::failover::run(run),
         Subject::Sleep => sleep::run(run),
-        Subject::Policy => policy::run(run),
-        Subject::Http => http::run(run),
+        Subject::Policy => traffic::policy::run(run),
+        Subject::Http => traffic::http::run(run),
         Subject::Volumes => volumes::run(run),
     }
 }

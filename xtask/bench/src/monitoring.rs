@@ -6,11 +6,11 @@ use anyhow::{Context, Result, ensure};
 use orch_lab::lab::{self, Host};
 
 use super::process::{self, Process};
-use super::results::Results;
+use super::report::results::Results;
+use super::report::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
 use super::swarm::{self, Kind, SLEEP, Swarm};
-use super::table::Limit;
 
 const METRICS: &str = "127.0.0.1:9325";
 const PAGE: &str = "127.0.0.1:9324";

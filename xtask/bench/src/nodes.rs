@@ -7,11 +7,11 @@ use orch_lab::story::cluster::Cluster;
 use xtask_base::wait;
 
 use super::process::{self, Process};
-use super::results::Results;
+use super::report::results::Results;
+use super::report::samples::{Aim, Metric, Samples, metric};
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, Metric, Samples, metric};
 use super::swarm::LONG;
-use super::table::Limit;
 
 const SMALLEST: &str = "4 nodes";
 const LARGEST: &str = "32 nodes";

@@ -8,7 +8,7 @@ use std::{fs, thread};
 use anyhow::{Context, Result, ensure};
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use orch_lab::lab::links::UPLINK;
+use orch_lab::lab::wiring::links::UPLINK;
 use orch_lab::lab::{Daemon, Host};
 use xtask_base::wait::{self, secs};
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use orch_lab::lab::{Lab, congestion};
+use orch_lab::lab::Lab;
+use orch_lab::lab::wiring::congestion;
 use orch_lab::releases::Optimised;
 
 use super::swarm::Kind;

@@ -10,10 +10,10 @@ use orch_lab::sleep::{self, await_stopped, connect, get};
 use serde_json::json;
 use xtask_base::wait::{self, secs};
 
-use super::results::Results;
+use super::report::results::Results;
+use super::report::samples::{Aim, Metric, ORCHD, Samples, metric};
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, metric};
-use super::table::Limit;
 
 const PORT: u16 = 8080;
 const SCALED: &str = "scaling from 0";

@@ -9,11 +9,11 @@ use anyhow::{Context, Result, ensure};
 use orch_lab::lab::{Daemon, Host};
 use serde_json::json;
 
-use super::results::Results;
+use super::report::results::Results;
+use super::report::samples::{Aim, ORCHD, Samples, in_turn, metric};
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, ORCHD, Samples, in_turn, metric};
 use super::swarm::{self, DOCKER, Swarm};
-use super::table::Limit;
 
 /// Numbers of containers that are started at once.
 const SIZES: [u64; 3] = [10, 30, 60];

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use xtask_base::{interrupt, wait};
 
 use super::process::Process;
-use super::samples::ORCHD;
-use super::statistics::Summary;
+use super::report::samples::ORCHD;
+use super::report::statistics::Summary;
 
 pub const DOCKER: &str = "Docker Swarm";
 /// Command of the containers.

@@ -12,10 +12,10 @@ use orch_lab::story::cluster::{Cluster, Task};
 use xtask_base::wait::{self, secs};
 
 use super::clones;
-use super::results::Results;
+use super::report::results::Results;
+use super::report::samples::{Aim, Metric, ORCHD, Samples, metric};
+use super::report::table::Limit;
 use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, metric};
-use super::table::Limit;
 
 const TITLE: &str = "Moving and cloning a volume";
 const CLONES: &str = "A branch with 1 GB of PostgreSQL";

@@ -1,8 +1,7 @@
-//! Builds earlier releases of orchd from the project's history. Tests install them on hosts, and
-//! then upgrade these hosts. Benchmarks compare today's build with them.
+//! Builds earlier commits of orchd from the project's history. The upgrade test installs the last
+//! release on hosts. Benchmarks compare today's build with any commit.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -12,151 +11,47 @@ use xtask_base::package::UNIT;
 use xtask_base::wait::secs;
 use xtask_base::workspace;
 
-use crate::lab::{self, Daemon, Host};
+use crate::lab::{self, Host};
 
-/// A released commit.
-#[derive(Debug, Clone, Copy)]
-pub struct Release {
-    commit: &'static str,
-    /// How the names of tests call it.
-    ordinal: &'static str,
-    /// Version that this release's orchd states with `--version`.
-    pub version: &'static str,
-    /// Whether the release has a Debian package. The first release had a script that installed its
-    /// files instead.
-    has_package: bool,
-}
-
-/// Version 0.1. Its orchd works in clusters up to level 1. The level is one number for everything
-/// that all nodes of a cluster understand.
-pub const FIRST: Release = Release {
-    commit: "f15e996",
-    ordinal: "first",
-    version: "0.1.0",
-    has_package: false,
-};
-/// Version 0.2. Its orchd works in clusters up to level 2. The level is one number for everything
-/// that all nodes of a cluster understand.
-pub const SECOND: Release = Release {
-    commit: "b183286",
-    ordinal: "second",
-    version: "0.2.0",
-    has_package: true,
-};
-/// Version 0.3. Its orchd works in clusters up to level 3.
-pub const THIRD: Release = Release {
-    commit: "da33f5c5",
-    ordinal: "third",
-    version: "0.3.0",
-    has_package: true,
-};
-/// Version 0.4. Its orchd works in clusters up to level 4.
-pub const FOURTH: Release = Release {
-    commit: "62a85642",
-    ordinal: "fourth",
-    version: "0.4.0",
-    has_package: true,
-};
-/// Version 0.5. Its orchd works in clusters up to level 5.
-pub const FIFTH: Release = Release {
-    commit: "a1800206",
-    ordinal: "fifth",
-    version: "0.5.0",
-    has_package: true,
-};
-/// All releases, oldest first.
-const ALL: [Release; 5] = [FIRST, SECOND, THIRD, FOURTH, FIFTH];
-
-/// Builds the releases that these tests have in their names, as in `..._the_third_release_...`.
-pub fn prepare_for(tests: &[String]) -> Result<()> {
-    let is_named = |release: &&Release| {
-        let words = format!("{}_release", release.ordinal);
-        tests.iter().any(|test| test.contains(&words))
-    };
-    ALL.iter().filter(is_named).try_for_each(Release::prepare)
-}
-
-/// Folder of the built releases. It is outside of the workspace, so that all clones of the
+/// The commit of the last release.
+const LAST: &str = "9c00a3b6";
+const LAST_VERSION: &str = "0.6.0";
+/// The commit of 0.3.0, the first release with both programs of [`Optimised`].
+const OLDEST_OPTIMISED: &str = "da33f5c5";
+/// Folder of the built commits. It is outside of the workspace, so that all clones of the
 /// repository on this machine share it.
 const CACHE: &str = "/var/cache/orchd-lab/released";
-/// Shell commands that install the first release on a host and start its orchd. They also work if a
-/// package has installed a newer orchd there.
-const INSTALL: &str = "
-    systemctl disable --now orchd.socket orchd-standin
-    set -e
-    cp --recursive --remove-destination /released/. /
-    systemctl daemon-reload
-    systemctl enable orchd.service
-    systemctl restart orchd.service";
 
-impl Release {
-    /// The path of one of this release's programs.
-    pub fn program(&self, name: &str) -> PathBuf {
-        self.files().join("usr/bin").join(name)
-    }
+/// Builds the last release, unless that was done on this machine before.
+pub fn prepare() -> Result<()> {
+    build_once(LAST, &unpacked(), |source| {
+        cargo_in(source, "xtask package --debug")?;
+        let name = format!("orchd_{LAST_VERSION}_{}.deb", Arch::of_this_machine());
+        fs::copy(source.join("target/package").join(name), package())?;
+        let unpack = Cmd::new("dpkg-deb").arg("-x").arg(package());
+        let unpack = unpack.arg(source.join("installed"));
+        unpack.limit(secs(300)).ok().map(drop)
+    })
+}
 
-    /// The folder with the files that this release installs. They are in the same places as below a
-    /// host's root.
-    fn files(&self) -> PathBuf {
-        Path::new(CACHE).join(self.commit)
-    }
+/// Installs the last release on a full host, and waits until its orchd answers. [`prepare`] must
+/// have built it.
+pub fn install(host: Host) -> Result<()> {
+    lab::install_package(host, &package())
+}
 
-    fn package(&self) -> PathBuf {
-        self.files().with_extension("deb")
-    }
+/// The path of one of the last release's programs.
+pub fn program(name: &str) -> PathBuf {
+    unpacked().join("usr/bin").join(name)
+}
 
-    /// Builds this release, unless that was done on this machine before.
-    fn prepare(&self) -> Result<()> {
-        build_once(self.commit, &self.files(), |source| self.build(source))
-    }
+/// The directory with the contents of [`package`].
+fn unpacked() -> PathBuf {
+    Path::new(CACHE).join(LAST)
+}
 
-    /// Builds this release in the folder `source`. The files to install are then in its subfolder
-    /// `installed`, and the package, if the release has one, is beside `source`.
-    fn build(&self, source: &Path) -> Result<()> {
-        let target = source.join("target");
-        let cargo = |words: &str| cargo_in(source, words);
-        let installed = source.join("installed");
-        if self.has_package {
-            cargo("xtask package --debug")?;
-            let name = format!(
-                "package/orchd_{}_{}.deb",
-                self.version,
-                Arch::of_this_machine()
-            );
-            fs::copy(target.join(name), self.package())?;
-            let unpack = Cmd::new("dpkg-deb").arg("-x").arg(self.package());
-            return unpack.arg(installed).limit(secs(300)).ok().map(drop);
-        }
-        cargo("xtask build-ebpf")?;
-        cargo("build --quiet --package orchd --package orchctl")?;
-        // The installation script takes the programs from a folder `release`. Here, this folder is
-        // a link to debug builds, because these take only a third of the time to make.
-        let built = source.join("built");
-        fs::create_dir_all(&built)?;
-        let release = built.join("release");
-        if !release.exists() {
-            symlink(target.join("debug"), release)?;
-        }
-        let install = Cmd::new("sh").arg(source.join("packaging/install"));
-        let install = install.env("CARGO_TARGET_DIR", &built);
-        install.env("DESTDIR", installed).ok().map(drop)
-    }
-
-    /// Installs this release on a full host, in place of any other release, and waits until its
-    /// orchd answers. [`prepare_for`] must have built the release.
-    pub fn install(&self, host: Host) -> Result<()> {
-        if self.has_package {
-            return lab::install_package(host, &self.package());
-        }
-        let copy = Cmd::new("cp").arg("--recursive").arg(self.files());
-        copy.arg(host.path("/released")?).ok()?;
-        host.cmd("sh")?
-            .args(["-c", INSTALL])
-            .limit(secs(120))
-            .ok()?;
-        fs::remove_dir_all(host.path("/released")?)?;
-        host.answers(Daemon::Orchd)
-    }
+fn package() -> PathBuf {
+    unpacked().with_extension("deb")
 }
 
 /// Creates the directory `files`, unless it exists. `build` gets a directory with the commit's
@@ -203,7 +98,7 @@ impl Optimised {
         let build = Self {
             commit: hash.trim().to_owned(),
         };
-        let is_recent = git("merge-base --is-ancestor").args([THIRD.commit, &build.commit]);
+        let is_recent = git("merge-base --is-ancestor").args([OLDEST_OPTIMISED, &build.commit]);
         ensure!(
             is_recent.output()?.success(),
             "{revision} is too old: choose release 0.3 or later"

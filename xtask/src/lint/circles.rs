@@ -5,7 +5,8 @@
 //! that begins with `crate::`, or with enough `super::` to lead to the top of the crate. Tests may
 //! import anything.
 //!
-//! A directory whose `mod.rs` only lists modules is a group. Its members count as top modules.
+//! A directory whose `mod.rs` only lists modules is a group. Its members count as top modules,
+//! unless they are groups too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -58,7 +59,7 @@ fn imports(sources: &Path) -> Result<Imports> {
     Ok(imports)
 }
 
-/// The directories of `sources` that only group modules.
+/// The paths of the modules below `sources` that only group others.
 fn groups(sources: &Path) -> Result<BTreeSet<String>> {
     let only_lists = |line: &str| {
         line.is_empty() || line.starts_with("//") || line.split(' ').any(|word| word == "mod")
@@ -68,7 +69,10 @@ fn groups(sources: &Path) -> Result<BTreeSet<String>> {
         let entry = entry?;
         let text = fs::read_to_string(entry.path().join("mod.rs"));
         if text.is_ok_and(|text| text.lines().all(only_lists)) {
-            groups.insert(entry.file_name().to_string_lossy().into_owned());
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let inner = self::groups(&entry.path())?;
+            groups.extend(inner.iter().map(|inner| format!("{name}::{inner}")));
+            groups.insert(name);
         }
     }
     Ok(groups)
@@ -77,10 +81,13 @@ fn groups(sources: &Path) -> Result<BTreeSet<String>> {
 /// The top module that a path from the crate's root leads into.
 fn top_module(path: &str, groups: &BTreeSet<String>) -> String {
     let mut names = path.split("::");
-    match (names.next().unwrap_or_default(), names.next()) {
-        (group, Some(member)) if groups.contains(group) => format!("{group}::{member}"),
-        (module, _) => module.to_owned(),
+    let mut module = names.next().unwrap_or_default().to_owned();
+    while groups.contains(&module)
+        && let Some(member) = names.next()
+    {
+        module = format!("{module}::{member}");
     }
+    module
 }
 
 /// Adds the Rust files below `folder` to `files`. Skips each file or folder that is called `tests`,
@@ -106,11 +113,9 @@ fn imported_paths(text: &str, module: &[&str]) -> BTreeSet<String> {
     let code = lines.filter(|line| !line.trim_start().starts_with("//"));
     let code: String = code.flat_map(|line| [line.trim(), " "]).collect();
     let mut code = code.replace(&"super::".repeat(module.len()), "crate::");
-    if let [top, _, ..] = module {
-        code = code.replace(
-            &"super::".repeat(module.len() - 1),
-            &format!("crate::{top}::"),
-        );
+    for depth in 1..module.len() {
+        let parent = format!("crate::{}::", module[..depth].join("::"));
+        code = code.replace(&"super::".repeat(module.len() - depth), &parent);
     }
     code.split("crate::").skip(1).flat_map(paths).collect()
 }

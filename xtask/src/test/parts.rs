@@ -49,7 +49,7 @@ pub enum Part {
     /// BPF programs on Linux 6.1, and clusters of machines with Debian 13 and their own kernel;
     /// emulated, needs root
     Vm,
-    /// Upgrades of hosts from each earlier release to today's build, and back; needs root
+    /// An upgrade of a cluster from the last release to today's build; needs root
     Upgrade,
     /// The real Traefik and HAProxy in front of services that change; needs root and micromamba
     Proxies,

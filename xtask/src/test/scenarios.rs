@@ -30,17 +30,17 @@ const AT_ONCE: usize = 3;
 /// when all others have ended.
 const LONG: &[&str] = &[
     "command_lines::swarm::docker_cli_prints_the_same_about_orchd_and_swarm_except_as_recorded",
-    "survival::managers_keep_their_leader_while_clients_read_long_lists",
+    "cluster::survival::managers_keep_their_leader_while_clients_read_long_lists",
     "real_hosts::first_cluster_guide_works_on_hosts_with_systemd_before_and_after_a_reboot",
     "compose::generated::first_projects_behave_as_under_docker_compose",
     "compose::web_projects_answer_as_under_docker_compose",
     "compose::jobs_data_and_commands_behave_as_under_docker_compose",
     "compose::data::project_keeps_its_writes_and_outlives_the_node_that_built_it",
-    "engines::first_steps_of_the_demo_work_on_hosts_with_different_engine_releases",
+    "cluster::engines::first_steps_of_the_demo_work_on_hosts_with_different_engine_releases",
     "shells::shells_files_and_logs_of_a_task_on_another_host_are_available_through_a_manager",
     "guide::guide_pages_work_from_a_first_cluster_to_lost_hosts",
-    "survival::acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk",
-    "broken_nodes::unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data",
+    "cluster::survival::acknowledged_writes_survive_a_hosts_kill_isolation_wrong_clock_and_nearly_full_disk",
+    "cluster::broken_nodes::unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data",
     "volumes::backups::backups_bring_a_service_back_on_another_node_and_in_a_new_cluster",
     "volumes::moves::data_follows_its_task_and_no_task_starts_without_it",
     "page::page_shows_the_cluster_after_a_login_and_follows_its_changes",
@@ -70,16 +70,11 @@ const ALONE: &[&str] = &[
     "real_hosts::standin::docker_engine_does_not_wait_for_an_orchd_that_hangs_or_cannot_start",
     // Five managers whose clients never pause need both CPUs. Beside two other labs, the leader
     // misses its followers' deadlines.
-    "survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
-    "survival::managers_on_a_busy_machine_hold_no_election_and_count_no_host_as_lost",
-    "updates::updates_of_services_with_a_health_check_lose_no_short_request",
-    // The scenarios that upgrade hosts under load run alone, because their clients count every
-    // request that takes too long.
-    "hosts_go_from_the_first_release_to_the_current_build_and_back_under_load",
-    "hosts_go_from_the_second_release_to_the_current_build_and_back_under_load",
-    "hosts_go_from_the_third_release_to_the_current_build_and_back_under_load",
-    "hosts_go_from_the_fourth_release_to_the_current_build_and_back_under_load",
-    "hosts_go_from_the_fifth_release_to_the_current_build_and_back_under_load",
+    "cluster::survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
+    "cluster::survival::managers_on_a_busy_machine_hold_no_election_and_count_no_host_as_lost",
+    "services::updates::updates_of_services_with_a_health_check_lose_no_short_request",
+    // Its clients count every request that takes too long.
+    "cluster_is_upgraded_from_the_last_release_under_load",
 ];
 
 /// Time limit of each scenario that `play_in_turn` runs: those with proxies or emulated machines.

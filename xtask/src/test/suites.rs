@@ -17,7 +17,7 @@ use super::tiers::Tier;
 const TOOLS: [(&str, &str); 5] = [
     ("xz", "volumes::released"),
     ("xz", "golden::"),
-    ("rsync", "volumes::protocol::tests"),
+    ("rsync", "transfer::protocol::tests"),
     ("cfssl", "pki::tests"),
     ("openssl", "made_with_openssl"),
 ];
@@ -105,8 +105,7 @@ fn run_program(
 fn download_for(suite: Suite, names: &[String]) -> Result<()> {
     let has = |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
     let with_traefik = [
-        "https::",
-        "proxy::",
+        "networking::https::",
         "visitors::",
         "page::project::",
         "heavy::soak::",
@@ -118,14 +117,14 @@ fn download_for(suite: Suite, names: &[String]) -> Result<()> {
         lab::rented::prepare()?;
     }
     if has("real_hosts::vpn::") {
-        lab::nebula::prepare()?;
+        lab::wiring::nebula::prepare()?;
     }
     let names_compose_5 = names.iter().any(|name| name.ends_with("compose_5"));
     if has("compose::keys::") || has("compose::resuming::") || names_compose_5 {
         setup::compose_5()?;
     }
     if has("compose::sidecars::") {
-        lab::nebula::NEBULA.prepare()?;
+        lab::wiring::nebula::NEBULA.prepare()?;
     }
     if has("heavy::") {
         lab::volumes::minio()?;
@@ -138,7 +137,7 @@ fn download_for(suite: Suite, names: &[String]) -> Result<()> {
         lab::projects::PATRONI_BASE.prepare()?;
     }
     if suite == Suite::Upgrade {
-        releases::prepare_for(names)?;
+        releases::prepare()?;
     }
     Ok(())
 }

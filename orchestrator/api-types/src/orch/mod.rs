@@ -1,7 +1,8 @@
 //! Responses of orchd's own routes, below `/orch/`.
 //!
 //! Scripts read this JSON, so released fields keep their names, their order and their `null`s. A
-//! new field goes last and needs a default, because orchctl also talks to older daemons.
+//! new field goes last and needs a default, because orchctl also reads from a daemon
+//! that is about to be upgraded.
 
 mod access;
 mod address;
@@ -10,6 +11,7 @@ mod backup_schedule;
 mod cluster;
 mod failed_logs;
 mod http;
+mod logs;
 mod net;
 mod node_loss;
 mod plan;
@@ -43,6 +45,7 @@ pub use http::{
     Acme, AcmeSpec, Certificate, CertificateSpec, Http, HttpCa, HttpRotation, HttpRoute, HttpSpec,
     HttpTraffic, Middleware, MiddlewareSpec,
 };
+pub use logs::{LogEvent, LogLine, LogOrigin, LogRequest, LogSource};
 pub use net::{
     Counters, Difference, DropCount, Entry, Flow, FlowEvent, FlowLine, Hop, MapSummary, Outcome,
     ServiceCounters, Tables, Trace,

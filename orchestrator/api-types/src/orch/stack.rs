@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_stack::Names;
-use orch_stack::history::{Change, Origin, Outcome};
-use orch_stack::plan::Plan;
-use orch_stack::record::Record;
-use orch_stack::request::Request;
+use orch_project::Names;
+use orch_project::history::{Change, Origin, Outcome};
+use orch_project::plan::Plan;
+use orch_project::record::Record;
+use orch_project::request::Request;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

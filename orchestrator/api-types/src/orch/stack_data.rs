@@ -1,6 +1,6 @@
 //! The backups and restores of a whole project. Times are in RFC 3339.
 
-use orch_stack::data::RestoreOrder;
+use orch_project::data::RestoreOrder;
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /orch/stacks/{name}/backups`.

@@ -116,7 +116,8 @@ mod tests {
 
     use super::*;
     use crate::access::table;
-    use crate::convert::{any_spec, network, service, task};
+    use crate::convert::network;
+    use crate::convert::services::{any_spec, service, task};
 
     const BUILT_IN: [&str; 8] = [
         PLAIN, "Map", "Labels", "Hidden", "Variable", "Error", "Message", "Options",

@@ -8,9 +8,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use http::header::{AUTHORIZATION, RETRY_AFTER, UPGRADE, WWW_AUTHENTICATE};
+use http::header::{AUTHORIZATION, RETRY_AFTER, UPGRADE, USER_AGENT, WWW_AUTHENTICATE};
 use http::{Method, Request, StatusCode};
 use orch_api_types::orch::AuditRecord;
+use orch_api_types::release::{Mismatch, Release, needs_same_release};
 use orch_api_types::web_ui::{ACTIONS_PREFIX, READ_ONLY_PREFIX};
 use orch_core::control::{find_container, find_service, task_name};
 use tokio_util::task::AbortOnDropHandle;
@@ -168,8 +169,10 @@ impl Gate {
         found: Option<&Match>,
         mut request: Request<Body>,
     ) -> Result<Response, ApiError> {
-        if let Surface::ForwardedUi { may_act } = self.surface {
-            caller.identity().check_ui_login(may_act)?;
+        match self.surface {
+            Surface::Api => check_release(&request)?,
+            Surface::ForwardedUi { may_act } => caller.identity().check_ui_login(may_act)?,
+            Surface::WebUi => {}
         }
         let route = found.map(|found| found.route);
         // After an upgrade, nothing on the connection is checked.
@@ -193,6 +196,20 @@ impl Gate {
             },
         )
     }
+}
+
+/// Stops an `orchctl` of another release. Older ones pass over some responses with the statuses
+/// 400, 403, 404 and 409, so the refusal has none of these.
+fn check_release(request: &Request<Body>) -> Result<(), ApiError> {
+    let agent = request.headers().get(USER_AGENT);
+    let orchctl = agent.and_then(|agent| Release::of_program("orchctl", agent.to_str().ok()?));
+    if let Some(mismatch) = orchctl.and_then(|orchctl| Mismatch::between(orchctl, Release::OWN))
+        && needs_same_release(request.method().as_str(), request.uri().path())
+    {
+        let message = mismatch.to_string();
+        return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, message));
+    }
+    Ok(())
 }
 
 /// A request's line in the audit log. It is written when this is dropped, so also if the client

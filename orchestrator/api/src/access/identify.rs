@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
+use orch_core::base::ids::TokenId;
 use orch_core::control::{Actor, Command, TokenCommand, is_use_due};
-use orch_core::ids::TokenId;
 use orch_core::objects::Token;
 use orch_core::objects::token::Role;
 use orchd_cluster::manager::now;

@@ -1,9 +1,9 @@
 //! Who has sent a request.
 
+use orch_core::base::time::Timestamp;
 use orch_core::control::Actor;
 use orch_core::objects::Token;
 use orch_core::objects::token::Role;
-use orch_core::time::Timestamp;
 
 use crate::access::table::{Effect, Route};
 use crate::error::ApiError;

@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, Request, StatusCode};
-use orch_core::ids::TokenId;
+use orch_core::base::ids::TokenId;
 use orch_units::Digest;
 
 use crate::error::ApiError;

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::{fs, io};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
 use orchd_trust::durable;
 use ring::hmac;
 

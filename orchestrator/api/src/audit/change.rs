@@ -1,16 +1,17 @@
 //! What the audit log says about a command: its object, and the names of the changed fields.
 
 use orch_api_types::text::short_list;
+use orch_core::base::ids::{FileId, NetworkId, NodeId, ServiceId};
 use orch_core::control::{AddressCommand, Command, HttpCommand, TokenCommand, VolumeCommand};
 use orch_core::control::{Expiry, ReceiverCommand, TokenUpdate};
-use orch_core::ids::{FileId, NetworkId, NodeId, ServiceId};
 use orch_core::objects::http::settings::AcmeSettings;
 use orch_core::objects::{ServiceSpec, Token};
 use orch_core::store::State;
 use orch_units::show_range;
 use serde_json::{Value, json};
 
-use crate::convert::{acme, cluster, node, service, token};
+use crate::convert::services::service;
+use crate::convert::{acme, cluster, node, token};
 
 /// Maps whose keys are the user's. A key could be as private as a value.
 const MAPS: [&str; 3] = ["Labels", "Options", "Sysctls"];

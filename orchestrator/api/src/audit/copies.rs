@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
 use orch_api_types::orch::AuditRecord;
-use orch_core::ids::{ClusterId, NodeId};
+use orch_core::base::ids::{ClusterId, NodeId};
 
 use super::files::{self, CHANGES, Filter, Writer};
 

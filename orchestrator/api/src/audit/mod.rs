@@ -15,9 +15,9 @@ use std::time::Duration;
 use std::{io, thread};
 
 use orch_api_types::orch::AuditRecord;
-use orch_core::ids::ClusterId;
+use orch_core::base::ids::ClusterId;
+use orch_core::base::time::Timestamp;
 use orch_core::objects::token::Role;
-use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 use orchd_loops::observe_now;
 use tokio::sync::{oneshot, watch};

@@ -7,7 +7,7 @@ use std::{fs, io};
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use orch_content::{Blob, Digest, Store, pipe};
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::Artifact;
 use orch_core::store::State;
 use orchd_cluster::rpc::control::Control;

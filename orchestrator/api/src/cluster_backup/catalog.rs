@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use orch_api_types::orch::{ListedSwarmSnapshot, SwarmSnapshotOwner as Owner};
-use orch_core::cluster_backup::snapshots::{self, Relation, Snapshot, TAG};
-use orch_core::cluster_backup::{self, separation};
+use orch_core::cluster::cluster_backup::snapshots::{self, Relation, Snapshot, TAG};
+use orch_core::cluster::cluster_backup::{self, separation};
 use orch_core::objects::Repository;
 use orch_core::objects::writer::Writer;
 use orchd_node::restic::{IfMissing, Restic, UnusedData};

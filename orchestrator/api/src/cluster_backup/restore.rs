@@ -6,10 +6,10 @@ use std::{fs, io};
 
 use anyhow::{Context as _, Result, bail};
 use orch_content::{Digest, Store};
-use orch_core::cluster_backup::snapshots::{self, NoChoice, Snapshot, TAG};
-use orch_core::cluster_backup::{self, separation};
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::cluster_backup::snapshots::{self, NoChoice, Snapshot, TAG};
+use orch_core::cluster::cluster_backup::{self, separation};
 use orch_core::control::Origin;
-use orch_core::ids::NodeId;
 use orch_core::objects::Repository;
 use orch_core::objects::backup_schedule::SavedCluster;
 use orchd_daemon::backup::Backup;

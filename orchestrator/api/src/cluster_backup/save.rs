@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use orch_core::cluster_backup::snapshots::{self, Snapshot, TAG};
-use orch_core::cluster_backup::{self, Job, separation};
+use orch_core::cluster::cluster_backup::snapshots::{self, Snapshot, TAG};
+use orch_core::cluster::cluster_backup::{self, Job, separation};
 use orch_core::objects::Repository;
 use orch_core::objects::backup_schedule::SavedCluster;
-use orch_core::snapshots::{VolumeSnapshot, host};
+use orch_core::volumes::snapshots::{VolumeSnapshot, host};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::backup::Backup;

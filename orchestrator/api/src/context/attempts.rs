@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use orch_core::ids::TokenId;
+use orch_core::base::ids::TokenId;
 use tokio::time::Instant;
 
 use crate::server::client::Client;

@@ -129,8 +129,8 @@ impl Drop for Reader {
 
 #[cfg(test)]
 mod tests {
+    use orch_core::base::time::Timestamp;
     use orch_core::store::State;
-    use orch_core::time::Timestamp;
     use orchd_cluster::fixtures;
 
     use super::*;

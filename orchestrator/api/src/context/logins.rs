@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
-use orch_core::ids::TokenId;
+use orch_core::base::ids::TokenId;
 use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orch_api_types::orch;
-use orch_core::floating::{is_available, problem};
+use orch_core::networking::floating::{is_available, problem};
 use orch_core::objects::{FloatingIp, Service};
 use orch_core::store::State;
 

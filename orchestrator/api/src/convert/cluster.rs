@@ -14,7 +14,8 @@ use orchd_trust::pki::RootCertificate;
 use serde_json::{Value, json};
 
 use super::scalar::{is_default, nanos, nonempty, object};
-use super::{ConvertError, external_ca, log_driver, lossless};
+use super::services::log_driver;
+use super::{ConvertError, external_ca, lossless};
 
 /// An authority that a user gives, in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]

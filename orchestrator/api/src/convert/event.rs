@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use orch_core::base::time::Timestamp;
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::task::TaskOwner;
 use orch_core::objects::token::{STACK, Scope};
 use orch_core::objects::{FileKind, FloatingIp, Labels, Meta, Node, Service, Task};
 use orch_core::store::{Changed, State};
-use orch_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::{address, words};
@@ -270,7 +270,7 @@ impl ClusterEvent {
 #[cfg(test)]
 mod tests {
     use orch_core::store::{Change, ObjectKey};
-    use orch_core::task_state::TaskState;
+    use orch_core::tasks::task_state::TaskState;
     use orchd_cluster::fixtures;
 
     use super::*;

@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orch_api_types::{FileReference, FileTarget};
-use orch_core::ids::FileId;
+use orch_core::base::ids::FileId;
 use orch_core::objects::{Content, FileKind, FileMount, FileSpec, Labels, StoredFile};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api_types::orch;
-use orch_core::http::renewal::{self, Action};
-use orch_core::http::{certificates, status};
+use orch_core::base::time::Timestamp;
+use orch_core::monitoring::problems::Clients;
+use orch_core::networking::http::renewal::{self, Action};
+use orch_core::networking::http::{certificates, status};
 use orch_core::objects::http::certificate::Issued;
 use orch_core::objects::{Certificate, HostName, Service};
-use orch_core::problems::Clients;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 use orch_core::usage::Reports;
 
 use super::scalar::rfc3339;

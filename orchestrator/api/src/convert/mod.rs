@@ -5,38 +5,25 @@
 //! what came in ([`lossless`]): what this version cannot honour is refused by name, never dropped.
 //! The few exceptions get a warning ([`ignored`]).
 //! Nothing here reads the store or the network; names of networks are resolved by the caller
-//! ([`task_spec::resolve_networks`]).
+//! ([`services::task_spec::resolve_networks`]).
 
 pub mod acme;
 pub mod address;
-#[cfg(test)]
-pub mod any_spec;
 pub mod cluster;
-pub mod container;
-pub mod endpoint;
 pub mod event;
 mod external_ca;
 pub mod file;
-pub mod generic;
 pub mod history;
 pub mod https;
-pub mod ignored;
-mod log_driver;
 pub mod lossless;
-pub mod mode;
-pub mod mount;
 pub mod network;
 pub mod node;
 pub mod node_loss;
-mod privileges;
 pub mod problem;
-pub mod registry;
 pub mod scalar;
-pub mod service;
+pub mod services;
 pub mod snapshots;
 mod spelling;
-pub mod task;
-pub mod task_spec;
 pub mod token;
 pub mod usage;
 pub mod volume;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 use orch_api_types::{AddressRange, Ipam, NetworkRequest};
-use orch_core::agent::container_name;
-use orch_core::allocate::AddressBook;
-use orch_core::ids::NetworkId;
-use orch_core::network::Family;
+use orch_core::base::ids::NetworkId;
+use orch_core::base::time::Timestamp;
+use orch_core::networking::allocate::AddressBook;
+use orch_core::networking::network::Family;
 use orch_core::objects::encryption::EncryptedOption;
 use orch_core::objects::network::{IpamConfig, Network, NetworkSpec};
 use orch_core::objects::{Node, Service, Task};
 use orch_core::store::State;
-use orch_core::time::Timestamp;
+use orch_core::tasks::agent::container_name;
 use serde_json::{Map, Value, json};
 
 use super::scalar::{object, rfc3339};

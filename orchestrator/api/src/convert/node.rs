@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::cluster::Authorities;
 use super::scalar::{filled, nonempty, object};
-use super::{ConvertError, generic, lossless, words};
+use super::services::generic;
+use super::{ConvertError, lossless, words};
 
 /// A spec as posted. Role and availability must be given, as in Docker.
 pub fn decode(input: &Value) -> Result<NodeSpec, ConvertError> {

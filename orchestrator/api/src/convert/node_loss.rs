@@ -1,7 +1,7 @@
 //! Describes what the loss of a node would mean.
 
 use orch_api_types::orch::{self, LossOutcome};
-use orch_core::plan::loss::{Impact, NodeLoss, Outcome};
+use orch_core::cluster::plan::loss::{Impact, NodeLoss, Outcome};
 
 /// The part `Loss` of a plan.
 pub fn encode(loss: NodeLoss) -> orch::NodeLoss {

@@ -2,7 +2,7 @@
 
 use orch_api_types::orch;
 use orch_api_types::text::printable;
-use orch_core::problems::Problem;
+use orch_core::monitoring::problems::Problem;
 use orch_core::store::State;
 
 use crate::redact::{mask_error, plain_error};
@@ -42,7 +42,7 @@ fn one_line(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::problems::Kind;
+    use orch_core::monitoring::problems::Kind;
 
     use super::*;
 

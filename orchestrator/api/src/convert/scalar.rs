@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Meta;
-use orch_core::time::Timestamp;
 use serde_json::{Value, json};
 
 /// A moment as Docker writes it: RFC 3339, UTC, up to nanoseconds.

@@ -1,9 +1,9 @@
 //! Describes the snapshots in repositories, and marks those that a restore would take.
 
 use orch_api_types::orch;
-use orch_core::snapshots::{NoChoice, VolumeSnapshot};
 use orch_core::store::State;
-use orch_core::volume_lifecycle::defaults::{self, Contents, Pick};
+use orch_core::volumes::snapshots::{NoChoice, VolumeSnapshot};
+use orch_core::volumes::volume_lifecycle::defaults::{self, Contents, Pick};
 
 use super::scalar::rfc3339;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orch_api_types::orch;
+use orch_core::base::ids::TokenId;
+use orch_core::base::time::Timestamp;
 use orch_core::control::{Expiry, TokenUpdate};
-use orch_core::ids::TokenId;
 use orch_core::objects::token::{Grants, PortRange, Rights, Role};
 use orch_core::objects::{HostName, Token};
-use orch_core::time::Timestamp;
 
 use super::ConvertError;
 use super::scalar::rfc3339;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use orch_api_types::orch;
-use orch_core::agent::container_name;
 use orch_core::control::task_name;
-use orch_core::objects::{Level, Node, Service, Task};
-use orch_core::task_state::TaskState;
+use orch_core::objects::{Node, Service, Task};
+use orch_core::tasks::agent::container_name;
+use orch_core::tasks::task_state::TaskState;
 use orch_core::usage::{Demand, Fit, TaskDetails, Usage};
 
 use orch_core::objects::token::Scope;
@@ -87,7 +87,6 @@ fn service(usage: &Usage, service: &Service) -> orch::ServiceUsage {
     let samples = tasks.map(|task| usage.of_task(task).copied().unwrap_or_default());
     let samples: Vec<_> = samples.collect();
     let stats = state.stats_of(&service.id);
-    let are_counted = state.level() >= Level::FOURTH;
     orch::ServiceUsage {
         id: service.id.to_string(),
         name: service.spec.name.clone(),
@@ -95,18 +94,16 @@ fn service(usage: &Usage, service: &Service) -> orch::ServiceUsage {
         memory: (samples.iter().filter_map(|of| of.memory)).reduce(u64::saturating_add),
         unmeasured_tasks: samples.iter().filter(|of| of.memory.is_none()).count() as u64,
         peak_memory: stats.and_then(|of| of.peak_memory),
-        restarts: are_counted.then(|| stats.map_or(0, |of| of.restarts)),
-        oom_kills: are_counted.then(|| stats.map_or(0, |of| of.oom_kills)),
+        restarts: Some(stats.map_or(0, |of| of.restarts)),
+        oom_kills: Some(stats.map_or(0, |of| of.oom_kills)),
     }
 }
 
 /// A task that [`is_running`].
 pub fn task(usage: &Usage, task: &Task, details: Option<&TaskDetails>) -> orch::TaskUsage {
     let state = usage.state();
-    let mut sample = usage.of_task(task).copied().unwrap_or_default();
-    if let Some(details) = details {
-        sample.add_details(details);
-    }
+    let sample = usage.of_task(task).copied().unwrap_or_default();
+    let details = details.copied().unwrap_or_default();
     let node = task.node.as_ref().and_then(|id| state.node(id));
     let service = task.service().and_then(|id| state.service(id));
     let of_node = node.and_then(|node| given(unsigned(usage.memory(node).total)));
@@ -123,11 +120,11 @@ pub fn task(usage: &Usage, task: &Task, details: Option<&TaskDetails>) -> orch::
         memory_limit: given(task.spec.resources.limits.memory_bytes).or(of_node),
         memory_pressure: percent(sample.memory_pressure),
         oom_kills: sample.oom_kills,
-        disk_read: sample.disk.map(|of| of.input),
-        disk_written: sample.disk.map(|of| of.output),
-        network_received: sample.network.map(|of| of.input),
-        network_sent: sample.network.map(|of| of.output),
-        pids: sample.pids,
+        disk_read: details.disk.map(|of| of.input),
+        disk_written: details.disk.map(|of| of.output),
+        network_received: details.network.map(|of| of.input),
+        network_sent: details.network.map(|of| of.output),
+        pids: details.pids,
     }
 }
 

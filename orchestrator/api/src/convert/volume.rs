@@ -8,8 +8,8 @@ use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::volume::{CopyStatus, Fate, OperationKind, Outcome};
 use orch_core::objects::{Node, Operation, Volume};
 use orch_core::store::State;
-use orch_core::volume_binding::{self, describe_operation};
-use orch_core::volume_lifecycle::{
+use orch_core::volumes::volume_binding::{self, describe_operation};
+use orch_core::volumes::volume_lifecycle::{
     default_repository, describe_passed_over, pause_warning, running_verification, users_by_volume,
 };
 

@@ -1,7 +1,7 @@
 //! Words of the Engine API and their meaning in the core: one table per vocabulary, for both
 //! directions.
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::node::{Availability, NodeState, Role};
 use orch_core::objects::service::{
     EndpointMode, FailureAction, PublishMode, UpdateOrder, UpdateState,

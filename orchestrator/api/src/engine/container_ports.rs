@@ -65,7 +65,7 @@ fn add_to_inspection(container: &mut Value, port: &Port, address: IpAddr) {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::network::Protocol;
+    use orch_core::networking::network::Protocol;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use orch_core::objects::RegistryCredentials;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use crate::convert::registry::{HEADER, credentials};
+use crate::convert::services::registry::{HEADER, credentials};
 use crate::engine::proxy::forward;
 use crate::engine::upstream::{Upstream, UpstreamError};
 use crate::error::ApiError;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
-use orch_core::network::policy::ONE_OFF;
-use orch_stack::labels::PROJECT;
+use orch_core::networking::network::policy::ONE_OFF;
+use orch_project::labels::PROJECT;
 use orchd_node::engine::labels;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;

@@ -11,16 +11,14 @@ use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use orch_core::objects::RegistryCredentials;
+pub use orch_http::exchange;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::convert::registry;
+use crate::convert::services::registry;
 use crate::error::ApiError;
 use crate::wire::version::{self, ApiVersion};
 
@@ -106,21 +104,6 @@ pub struct Upstream {
 struct Spoken {
     oldest: ApiVersion,
     newest: ApiVersion,
-}
-
-/// Sends the only request of a connection, and returns the head of the answer.
-pub async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Body>,
-) -> hyper::Result<Response<Incoming>> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(async move {
-        // An error also appears in the answer's body, where it is handled.
-        if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "connection to the engine ended");
-        }
-    });
-    sender.send_request(request).await
 }
 
 impl Upstream {

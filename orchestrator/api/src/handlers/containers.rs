@@ -21,7 +21,7 @@ use crate::engine::port_filter::PortFilter;
 use crate::engine::upstream::Upstream;
 use crate::engine::{proxy, second_writer};
 use crate::error::ApiError;
-use crate::handlers::known_networks::Known;
+use crate::handlers::networking::known_networks::Known;
 use crate::wire::extract::{self, Params};
 
 /// The minor API version since which a container can be created on several networks.

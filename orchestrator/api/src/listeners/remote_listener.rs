@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use std::{future, io};
 
 use nix::sys::socket::{setsockopt, sockopt};
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::token::RemoteApi;
 use orch_core::store::State;
 use orchd_trust::pki;

@@ -1,6 +1,6 @@
 //! The leader's metrics of floating IPs.
 
-use orch_core::floating::is_available;
+use orch_core::networking::floating::is_available;
 use orch_core::objects::FloatingIp;
 use orch_core::store::State;
 

@@ -1,8 +1,8 @@
 //! The leader's metrics of the cluster's own backups. They have no series without a schedule.
 
-use orch_core::cluster_backup;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::cluster_backup;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 
 use super::sheet::{Labels, Sheet};
 

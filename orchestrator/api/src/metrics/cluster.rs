@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use orch_core::allocate::AddressBook;
-use orch_core::consensus::Group;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::encryption_faults;
-use orch_core::health::{Condition, Health};
+use orch_core::monitoring::health::{Condition, Health};
+use orch_core::networking::allocate::AddressBook;
 use orch_core::objects::node::{NodeState, Role};
-use orch_core::objects::{FileKind, Level, Node, Service};
+use orch_core::objects::{FileKind, Node, Service};
 use orch_core::store::State;
-use orch_core::task_state::TaskState;
-use orch_core::volume_binding;
+use orch_core::tasks::task_state::TaskState;
+use orch_core::volumes::volume_binding;
 use orchd_cluster::manager::ManagerHandle;
 
 use super::sheet::{Labels, Sheet, label};
@@ -138,7 +138,7 @@ fn services(state: &State, sheet: &mut Sheet) {
 }
 
 fn last_successes<'a>(state: &State, all: impl Iterator<Item = &'a Service>, sheet: &mut Sheet) {
-    let jobs = all.filter(|of| of.runs_once() && state.level() >= Level::FOURTH);
+    let jobs = all.filter(|of| of.runs_once());
     let series = jobs.map(|job| {
         let at = state.stats_of(&job.id).and_then(|stats| stats.last_success);
         let seconds = at.unwrap_or_default().as_nanos() / 1_000_000_000;

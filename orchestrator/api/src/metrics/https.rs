@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::http::{certificates, status};
+use orch_core::base::time::Timestamp;
+use orch_core::networking::http::{certificates, status};
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 use orchd_cluster::manager::now;
 
 use super::sheet::{Sheet, label};

@@ -1,6 +1,6 @@
 //! The leader's series for each problem.
 
-use orch_core::problems;
+use orch_core::monitoring::problems;
 use orch_core::usage::Usage;
 use orchd_cluster::manager::now;
 

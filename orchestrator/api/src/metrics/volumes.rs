@@ -1,11 +1,11 @@
 //! The leader's metrics of tracked volumes.
 
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Volume;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
-use orch_core::volume_binding::unavailability;
-use orch_core::volume_lifecycle::backup_deadline;
+use orch_core::volumes::volume_binding::unavailability;
+use orch_core::volumes::volume_lifecycle::backup_deadline;
 
 use super::sheet::{Sheet, label};
 

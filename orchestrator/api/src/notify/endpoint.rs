@@ -11,13 +11,10 @@ use http::uri::Scheme;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use hyper_rustls::{ConfigBuilderExt as _, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
-use orch_core::notify::Failure;
+use orch_core::monitoring::notify::Failure;
 use orch_core::objects::receiver::{Format, SecretUrl};
+use orchd_trust::https;
 use percent_encoding::percent_decode_str;
-use rustls::{ClientConfig, RootCertStore};
 
 use crate::redact::HIDDEN;
 
@@ -127,16 +124,9 @@ impl Endpoint {
 
     async fn exchange(&self, mut request: Request<String>) -> anyhow::Result<Response<Incoming>> {
         let tls = match self.uri.scheme() == Some(&Scheme::HTTPS) {
-            true => tokio::task::spawn_blocking(|| ClientConfig::builder().with_native_roots())
-                .await?
-                .map_err(|error| {
-                    anyhow::anyhow!("{error}: install ca-certificates on every manager")
-                })?,
-            false => ClientConfig::builder().with_root_certificates(RootCertStore::empty()),
+            true => Some(tokio::task::spawn_blocking(https::trusting_system).await??),
+            false => None,
         };
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
-        let client = Client::builder(TokioExecutor::new())
-            .build(connector.https_or_http().enable_http1().build());
         *request.uri_mut() = self.uri.clone();
         let headers = request.headers_mut();
         headers.insert(
@@ -148,7 +138,7 @@ impl Endpoint {
                 .clone()
                 .map(|value| (AUTHORIZATION, value)),
         );
-        Ok(client.request(request).await?)
+        Ok(https::client(tls).request(request).await?)
     }
 }
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use http::Request;
 use http::header::CONTENT_TYPE;
 use orch_api_types::orch;
-use orch_core::notify::{Alert, Message};
+use orch_core::base::time::Timestamp;
+use orch_core::monitoring::notify::{Alert, Message};
+use orch_core::monitoring::problems::{Kind, Severity};
 use orch_core::objects::Receiver;
 use orch_core::objects::receiver::Format;
-use orch_core::problems::{Kind, Severity};
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 use serde_json::{Value, json};
 
 use crate::convert::problem::render;
@@ -186,7 +186,7 @@ fn alerts(state: &State, cluster: &str, message: &Message, now: Timestamp) -> Va
 
 #[cfg(test)]
 mod tests {
-    use orch_core::problems::Problem;
+    use orch_core::monitoring::problems::Problem;
 
     use super::*;
 

@@ -1,4 +1,5 @@
-//! Sends notifications while this manager leads. [`orch_core::notify`] decides what is due.
+//! Sends notifications while this manager leads. [`orch_core::monitoring::notify`] decides what is
+//! due.
 //!
 //! One loop looks for problems, and each receiver has a task of its own, so one that hangs delays
 //! nobody. Nothing runs without a receiver.
@@ -10,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::notify::{self, Failure, Message, Outbox};
+use orch_core::monitoring::notify::{self, Failure, Message, Outbox};
+use orch_core::monitoring::problems::{self, Problem};
 use orch_core::objects::Receiver;
-use orch_core::problems::{self, Problem};
 use orch_core::store::State;
 use orchd_cluster::manager::{ManagerHandle, now};
 use orchd_cluster::rpc::control::Control;

@@ -20,7 +20,7 @@ use crate::access::table;
 use crate::audit::Change;
 use crate::context::Api;
 use crate::error::ApiError;
-use crate::handlers::net::ejections::check_canary;
+use crate::handlers::networking::net::ejections::check_canary;
 use crate::wire::extract::{JsonBody, Path};
 
 const OF_SERVICES: [&str; 5] = ["restart", "scale", "promote", "rollback", "run"];

@@ -1,7 +1,7 @@
 //! How much of the cluster a login sees.
 
+use orch_core::monitoring::problems::Problem;
 use orch_core::objects::token::{Role, Scope};
-use orch_core::problems::Problem;
 
 use crate::access::caller::Caller;
 use crate::context::recorded::events::Line;

@@ -8,14 +8,14 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode};
 use orch_api_types::orch;
-use orch_core::consensus::Group;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, Command, VolumeCommand};
 use orch_core::objects::Operation;
 use orch_core::objects::operation::Work;
 use orch_core::objects::options::volumes::Consistency;
 use orch_core::objects::token::Role;
 use orch_core::store::{Entropy, State as Store, Tx};
-use orch_core::volume_lifecycle::{RestoreRequest, users_by_volume};
+use orch_core::volumes::volume_lifecycle::{RestoreRequest, users_by_volume};
 use orchd_cluster::manager::now;
 use serde::{Deserialize, Serialize};
 

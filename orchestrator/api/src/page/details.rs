@@ -13,7 +13,7 @@ use orch_core::objects::task::{ResourceAmounts, RestartCondition};
 use orch_core::objects::{Labels, Meta, Node, Service, Task};
 use orch_core::store::State as Store;
 use orch_core::usage::Usage;
-use orch_core::volume_lifecycle::{Departure, left_behind};
+use orch_core::volumes::volume_lifecycle::{Departure, left_behind};
 use orch_units::bytes_size;
 use orchd_cluster::manager::now;
 use serde::Serialize;
@@ -252,7 +252,7 @@ fn node_settings(node: &Node) -> Settings {
     };
     let versions = [
         format!("Engine {}", host.engine_version),
-        format!("orchd {}", host.orchd_version()),
+        format!("orchd {}", host.orchd),
     ];
     vec![
         ("ID", vec![node.id.to_string()]),

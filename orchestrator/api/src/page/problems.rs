@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_api_types::text::short_list;
-use orch_core::problems::{self, Kind, Problem, Subject};
+use orch_core::monitoring::problems::{self, Kind, Problem, Subject};
 use orch_core::store::State;
 use orch_core::usage::Reports;
 use orchd_cluster::manager::now;

@@ -11,7 +11,7 @@ use orch_api_types::text::{printable, short_list};
 use orch_core::control::stack::{PreparedRollback, Rollback, current_stack};
 use orch_core::control::{Command, ControlError};
 use orch_core::store::State as Store;
-use orch_stack::history::Outcome;
+use orch_project::history::Outcome;
 use orchd_cluster::manager::now;
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +20,8 @@ use super::audience::Audience;
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
-use crate::handlers::sleep;
-use crate::handlers::stacks::history;
+use crate::handlers::projects::sleep;
+use crate::handlers::projects::stacks::history;
 use crate::wire::extract::{JsonBody, Params, Path};
 
 const WHAT_STAYS: [&str; 2] = [

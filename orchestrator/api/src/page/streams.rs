@@ -15,11 +15,10 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use futures_util::{Stream, StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
-use orch_core::control::{find_service, find_task, task_name};
+use orch_core::control::{find_service, task_name};
 use orch_core::store::State as Store;
-use orch_proto::{LogOptions, LogText, ReadLogsRequest};
 use orchd_cluster::manager::now;
-use orchd_cluster::rpc::log_reader::TaskLines;
+use orchd_node::engine::LogText;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -29,6 +28,7 @@ use super::view::View;
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
+use crate::peers::logs::{self, Selection, Source, TaskLines, Wish};
 use crate::wire::extract::{Params, Path};
 
 /// Pages that may be open at the same time, and logs.
@@ -36,9 +36,9 @@ const STREAMS: usize = 32;
 /// After this silence, an empty line shows the browser that the stream is alive.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Past lines of each task's log that are shown.
-const TAIL: &str = "200";
+const TAIL: u32 = 200;
 /// Past lines of each task's log that are searched or downloaded.
-const LONG_TAIL: &str = "100000";
+const LONG_TAIL: u32 = 100_000;
 
 #[derive(Clone)]
 struct Streams {
@@ -167,21 +167,16 @@ async fn logs(
         params.truth("download")?,
     );
     let is_long = is_download || !search.is_empty();
-    let options = LogOptions {
-        stdout: true,
-        stderr: true,
+    let selection = Selection {
         follow: !is_download,
-        tail: if is_long { LONG_TAIL } else { TAIL }.to_owned(),
-        ..LogOptions::default()
+        tail: Some(if is_long { LONG_TAIL } else { TAIL }),
+        ..Selection::default()
     };
-    let wanted = ReadLogsRequest {
-        service_id: find_service(&manager.state(), &service)?.id.to_string(),
-        options: Some(options),
-        ..ReadLogsRequest::default()
-    };
-    let lines = manager.logs(wanted).await?.map(move |lines| match lines {
+    let id = find_service(&manager.state(), &service)?.id.clone();
+    let wish = Wish::Read(Source::Service { id, slot: None }, selection);
+    let lines = logs::read(&api, stream::iter([wish]))?.map(move |lines| match lines {
         Ok(lines) => log_lines(&manager.state(), &lines, &search),
-        Err(status) => format!("{}\n", json!({ "error": status.message() })),
+        Err(error) => format!("{}\n", json!({ "error": error.to_string() })),
     });
     let lines = lines.filter(|lines| ready(!lines.is_empty()));
     let end = is_download.then(|| "{\"end\":true}\n".to_owned());
@@ -190,13 +185,8 @@ async fn logs(
 
 /// The lines that have the lowercase text `search`.
 fn log_lines(state: &Store, lines: &TaskLines, search: &str) -> String {
-    let known = find_task(state, &lines.task).ok();
-    let task = known
-        .as_ref()
-        .map_or(lines.task.clone(), |task| task_name(state, task));
-    let node = known
-        .as_ref()
-        .and_then(|task| state.node(task.node.as_ref()?));
+    let task = task_name(state, &lines.task);
+    let node = state.node(&lines.node);
     let host = node.map_or(lines.node.as_str(), |node| node.name());
     let line = |LogText {
                     time, stderr, text, ..

@@ -9,10 +9,10 @@ use futures_util::StreamExt as _;
 use http::Request;
 use http::header::HOST;
 use orch_api_types::text::short_list;
+use orch_core::base::ids::{NodeId, ServiceId};
 use orch_core::control::find_service;
-use orch_core::ids::{NodeId, ServiceId};
-use orch_core::network::Vni;
-use orch_core::network::policy::Peer;
+use orch_core::networking::network::Vni;
+use orch_core::networking::network::policy::Peer;
 use orch_core::objects::Task;
 use orch_core::objects::task::TaskOwner;
 use orch_core::objects::token::Scope;
@@ -25,8 +25,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::engine::upstream::exchange;
-use crate::handlers::net::ejections::{self, Ejection};
-use crate::handlers::net::traffic::{
+use crate::handlers::networking::net::ejections::{self, Ejection};
+use crate::handlers::networking::net::traffic::{
     Counts, Denial, Link, PATH, PERIOD, REMEMBERED, Rates, Report,
 };
 

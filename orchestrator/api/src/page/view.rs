@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use orch_core::control::task_name;
-use orch_core::health::{Condition, Health};
+use orch_core::monitoring::health::{Condition, Health};
+use orch_core::monitoring::problems::{Kind, Problem, Subject, of_node};
 use orch_core::objects::node::{Availability, NodeState};
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::{Node, Service, Task};
-use orch_core::orchestrate::cron::next_run;
-use orch_core::problems::{Kind, Problem, Subject, of_node};
 use orch_core::store::State;
+use orch_core::tasks::orchestrate::cron::next_run;
 use orch_core::usage::Reports;
 use orchd_cluster::manager::now;
 use orchd_node::engine::labels::STACK;
@@ -315,7 +315,7 @@ fn host(
         .manager
         .as_ref()
         .is_some_and(|manager| Some(manager.raft_id) == leader);
-    let trouble = of_node(node, reports)
+    let trouble = of_node(state, node, reports)
         .into_iter()
         .next()
         .map(|problem| reason(state, &audience.problem(problem)));

@@ -1,9 +1,9 @@
 //! The volumes that services use, as parts of the web UI's view.
 
 use orch_api_types::orch;
+use orch_core::monitoring::problems::{self, Kind};
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::token::Scope;
-use orch_core::problems::{self, Kind};
 use orch_core::store::State;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};

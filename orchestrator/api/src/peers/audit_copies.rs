@@ -11,8 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use futures_util::future::join_all;
 use orch_api_types::orch::AuditRecord;
-use orch_core::ids::NodeId;
-use orch_core::objects::Level;
+use orch_core::base::ids::NodeId;
 use orch_core::store::State as Store;
 use orchd_cluster::rpc::control::Control;
 use orchd_loops::round;
@@ -83,7 +82,7 @@ pub async fn follow(api: Api) {
 fn managers(state: &Store) -> BTreeSet<NodeId> {
     let able = state
         .nodes()
-        .filter(|node| node.manager.is_some() && node.may_serve() && node.level() >= Level::FIFTH);
+        .filter(|node| node.manager.is_some() && node.may_serve());
     able.map(|node| node.id.clone()).collect()
 }
 

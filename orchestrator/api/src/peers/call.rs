@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HOST};
-use http::{Method, Request};
-use orch_core::ids::NodeId;
-use orch_core::objects::{Level, Node};
+use http::{Method, Request, Response};
+use orch_core::base::ids::NodeId;
+use orch_core::objects::Node;
 use orchd_cluster::rpc::control::Control;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -53,17 +53,23 @@ pub async fn post<T: DeserializeOwned>(
     serde_json::from_slice(&bytes.map_err(broken)?).map_err(broken)
 }
 
-async fn deliver(
+/// Sends a request, and returns the body of a successful response.
+pub async fn deliver(
     manager: &Control,
     node: &NodeId,
     request: Request<Body>,
 ) -> Result<Body, ApiError> {
     let response = exchange(manager.connect_to(node).await?, request).await;
-    let (head, body) = response.map_err(broken)?.into_parts();
+    successful(response.map_err(broken)?.map(Body::new)).await
+}
+
+/// The body of a response, or the error in it.
+pub async fn successful(response: Response<Body>) -> Result<Body, ApiError> {
+    let (head, body) = response.into_parts();
     if head.status.is_success() {
-        return Ok(Body::new(body));
+        return Ok(body);
     }
-    let error: Value = decode(Body::new(body)).await?;
+    let error: Value = decode(body).await?;
     Err(ApiError::new(
         head.status,
         error["message"].as_str().unwrap_or_default(),
@@ -92,7 +98,7 @@ pub async fn json_within<T: DeserializeOwned>(
     response.unwrap_or_else(|_| Err(ApiError::unavailable("it does not respond")))
 }
 
-/// Like [`json`], for every node of level 4. Each has `timeout` to respond.
+/// Like [`json`], for every node that has ever reported. Each has `timeout` to respond.
 pub async fn all<T: DeserializeOwned>(
     manager: &Control,
     method: Method,
@@ -100,7 +106,7 @@ pub async fn all<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Vec<(Arc<Node>, Result<T, ApiError>)> {
     let state = manager.state();
-    let nodes = state.nodes().filter(|node| node.level() >= Level::FOURTH);
+    let nodes = state.nodes().filter(|node| node.description.is_some());
     let responses = stream::iter(Vec::from_iter(nodes.cloned())).map(|node| {
         let (manager, method, path) = (manager.clone(), method.clone(), path.to_owned());
         async move {

@@ -17,13 +17,23 @@ use percent_encoding::percent_decode_str;
 use crate::context::{Api, requests};
 use crate::engine::{execs, proxy, registry};
 use crate::error::ApiError;
-use crate::handlers::{
-    addresses, artifacts, audit, backup, encryption, events, files, images, logs, net, networks,
-    nodes, plan, ports, promotion, rebalance, remote_api, schedules, services, stack_volumes,
-    swarm, system, tasks, tokens, usage, volumes,
+use crate::handlers::cluster::backup_schedule;
+use crate::handlers::cluster::{backup, nodes, promotion, swarm, system};
+use crate::handlers::containers;
+use crate::handlers::monitoring::{events, usage};
+use crate::handlers::monitoring::{metrics, problems, receivers};
+use crate::handlers::networking::forward;
+use crate::handlers::networking::{addresses, encryption, net, networks, ports};
+use crate::handlers::networking::{bans, certificates, https, prune};
+use crate::handlers::projects::stack_volumes;
+use crate::handlers::projects::stacks;
+use crate::handlers::projects::{sleep, stack_rights};
+use crate::handlers::security::{audit, remote_api, tokens};
+use crate::handlers::workloads::failed_logs;
+use crate::handlers::workloads::{
+    artifacts, files, images, logs, plan, rebalance, schedules, services, tasks,
 };
-use crate::handlers::{backup_schedule, bans, certificates, containers, https, prune, stacks};
-use crate::handlers::{failed_logs, forward, metrics, problems, receivers, sleep, stack_rights};
+use crate::handlers::{merged_logs, volumes};
 use crate::page;
 use crate::peers::remote;
 
@@ -202,6 +212,7 @@ fn of_projects() -> Router<Api> {
         .route("/orch/files/{digest}", post(artifacts::push_files))
         .route("/orch/services/check", post(services::check))
         .route("/orch/stacks/check", post(stack_rights::check))
+        .route("/orch/logs", post(merged_logs::read))
         .route("/orch/services/{id}/failed-logs", get(failed_logs::read))
         .route("/orch/services/{id}/start", post(services::start))
         .route(

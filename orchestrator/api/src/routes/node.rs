@@ -6,9 +6,12 @@ use axum::routing::{get, post};
 
 use crate::context::Api;
 use crate::engine::execs;
-use crate::handlers::{
-    audit as audit_log, failed_logs, metrics, net, ports, remote_api, stack_volumes, usage, volumes,
-};
+use crate::handlers::monitoring::{metrics, usage};
+use crate::handlers::networking::{net, ports};
+use crate::handlers::projects::stack_volumes;
+use crate::handlers::security::{audit as audit_log, remote_api};
+use crate::handlers::volumes;
+use crate::handlers::workloads::failed_logs;
 use crate::peers::{audit_copies, bulk, remote};
 
 pub fn router(api: Api) -> Router {

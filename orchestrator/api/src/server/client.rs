@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Formatter};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use orch_core::ids::TokenId;
+use orch_core::base::ids::TokenId;
 use orch_units::Digest;
 use orchd_trust::pki;
 use rustls::pki_types::CertificateDer;

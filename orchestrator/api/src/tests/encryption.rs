@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use http::StatusCode;
+use orch_core::base::ids::NodeId;
 use orch_core::control::{report_encryption, report_host};
-use orch_core::ids::NodeId;
 use orch_core::objects::Level;
 use orch_core::objects::encryption::{Encryption, EncryptionReport, HostKeys, PublicKey};
 use orch_core::objects::node::NodeDescription;

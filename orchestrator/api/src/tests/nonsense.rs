@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::FileKind;
 use orch_core::objects::node::Role;
 use orch_core::store::State as Store;

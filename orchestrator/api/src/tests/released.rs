@@ -10,10 +10,13 @@ use serde_json::{Value, json};
 use super::*;
 use crate::convert::cluster::Authorities;
 use crate::convert::node::Managers;
-use crate::convert::{cluster, file, network, node, service, task};
+use crate::convert::services::{service, task};
+use crate::convert::{cluster, file, network, node};
 
 /// The commits of all releases.
-const RELEASES: [&str; 5] = ["f15e996", "b183286", "da33f5c5", "62a85642", "a1800206"];
+const RELEASES: [&str; 6] = [
+    "f15e996", "b183286", "da33f5c5", "62a85642", "a1800206", "9c00a3b6",
+];
 
 /// Routes of the first release that no engine has, or that an engine would answer for a swarm of
 /// its own.

@@ -117,7 +117,7 @@ pub(super) async fn with_remote_api(host: Host) -> (Host, Api) {
     });
     let enabling = host.manager.handle.write(|tx| {
         let mut cluster = orch_core::objects::Cluster::clone(tx.cluster().unwrap());
-        (cluster.remote_api, cluster.level) = (Some(next), orch_core::objects::Level::CURRENT);
+        cluster.remote_api = Some(next);
         tx.put(cluster);
         Ok(())
     });
@@ -151,7 +151,7 @@ fn lowest_role(route: &Route) -> Role {
         Role::Operator
     } else if is(concat!(
         r".* (/orch)?/(services|tasks|secrets|configs|exec|distribution)/.*|POST /networks/create|DELETE /networks/.*|.*/only",
-        r"|.* /orch/(artifacts|images|ports/check|(blobs|files|stacks|containers)/.*)",
+        r"|.* /orch/(artifacts|images|logs|ports/check|(blobs|files|stacks|containers)/.*)",
         r"|GET /orch/volumes(/\{name\})?|POST /orch/volumes/.*/(backup|clone)",
         r"|.* /containers/\{id\}/(json|logs|top|stats|resize|wait|archive|exec|attach|attach/ws|kill)",
     )) {
@@ -350,7 +350,12 @@ async fn grant_for_logs_opens_only_the_routes_for_logs_and_only_for_tasks() {
             || ["GET /containers/none/json", "GET /orch/containers/none"].contains(&&*request);
         // There is no engine here, so a request that is passed on to it would not get a 404.
         let status = client.send(&request, "{").await.status();
-        assert_eq!(status, if is_open { 404 } else { 403 }, "{request}");
+        let admitted = if request == "POST /orch/logs" {
+            200
+        } else {
+            404
+        };
+        assert_eq!(status, if is_open { admitted } else { 403 }, "{request}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Who may see, wake and connect to a sleeping stack, on a real manager without an engine.
 
+use orch_core::cluster::dispatch::Finding;
+use orch_core::control;
 use serde_json::{Value, json};
 
 use super::encryption::upgraded_host;
@@ -61,6 +63,13 @@ async fn untracked_volume_that_another_stack_mounts_is_kept() {
         spec["Mode"] = json!({"Replicated": {"Replicas": 0}});
         host.want("POST", "/services/create", spec).await;
     }
+    // This host has no agent that could be asked about its volumes.
+    let down = host.manager.handle.write(|tx| {
+        let node = tx.nodes().next().unwrap().id.clone();
+        control::record_finding(tx, &node, Finding::HostGone);
+        Ok(())
+    });
+    down.await.unwrap();
     let path = "/orch/stacks/shop-a/volumes?names=shop-a_data,media,shop-a_cache";
     let errors = host.want("DELETE", path, Value::Null).await["Errors"].to_string();
     assert!(errors.contains("uses shop-a_data"), "{errors}");

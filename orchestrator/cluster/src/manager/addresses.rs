@@ -72,7 +72,7 @@ impl ManagerAddresses {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::ids::NodeId;
+    use orch_core::base::ids::NodeId;
     use orch_core::objects::node::{
         Availability, ManagerStatus, NodeSpec, NodeState, NodeStatus, Role,
     };

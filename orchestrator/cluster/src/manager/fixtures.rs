@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use orch_core::base::ids::{ClusterId, NodeId};
 use orch_core::control::{self, InitCluster};
-use orch_core::ids::{ClusterId, NodeId};
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::cluster::{JoinTokens, RootCa};
 use orch_core::objects::node::{Availability, NodeDescription};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use tokio::sync::mpsc;
 
 use super::SessionEvent;

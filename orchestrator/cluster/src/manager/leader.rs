@@ -7,11 +7,11 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use orch_core::consensus::{Group, Leadership, Step};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::consensus::{Group, Leadership, Step};
+use orch_core::cluster::lead::{Act, Lead, Moment};
 use orch_core::control::ControlError;
-use orch_core::lead::{Act, Lead, Moment};
 use orch_core::store::{self, Change, Entropy, Tx};
-use orch_core::time::Timestamp;
 use orchd_loops::{Round, observe};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;

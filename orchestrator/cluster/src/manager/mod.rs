@@ -20,10 +20,10 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use orch_core::consensus::{Group, Leadership};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::consensus::{Group, Leadership};
 use orch_core::control::ControlError;
 use orch_core::store::{State, Tx};
-use orch_core::time::Timestamp;
 use orch_core::usage::Usage;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 

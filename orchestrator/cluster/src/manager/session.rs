@@ -1,8 +1,8 @@
 //! Events of the nodes' sessions, which the dispatcher sends to the leader.
 
-use orch_core::dispatch::{Claimant, Verdict};
-use orch_core::ids::NodeId;
-use orch_core::sleep::ActivityReport;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::{Claimant, Verdict};
+use orch_core::projects::sleep::ActivityReport;
 use orch_core::usage::{NodeSample, Usage};
 use tokio::sync::oneshot;
 

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use orch_core::consensus::Leadership;
+use orch_core::cluster::consensus::Leadership;
 use tokio::sync::watch;
 
 /// Runs `work` once in each term that this manager leads, until the channel is closed.

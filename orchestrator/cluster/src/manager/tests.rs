@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
+use orch_core::base::ids::NodeId;
 use orch_core::control;
-use orch_core::ids::NodeId;
 use orch_core::objects::node::{Availability, NodeDescription, NodeState, Role};
 use orch_core::objects::{Content, FileKind, FileSpec, Labels};
 

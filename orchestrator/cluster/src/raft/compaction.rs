@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use orch_core::consensus::Snapshot;
+use orch_core::cluster::consensus::Snapshot;
 use orch_core::objects::cluster::RaftSettings;
 use orch_core::store::State;
 use tokio::task::JoinHandle;

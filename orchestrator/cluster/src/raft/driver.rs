@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_core::consensus::{
+use orch_core::cluster::consensus::{
     Batch, Committed, Effects, Group, HEARTBEAT_TICK, Input, Leadership, Member, Settings,
 };
-use orch_core::level::Level;
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::cluster::RaftSettings;
 use orch_core::store::{Entropy, State};
@@ -59,6 +58,8 @@ pub(super) struct Driver<T> {
     slow_writes: SlowWrites,
     applied: u64,
     compaction: Compaction,
+    /// Whether the last batch waits for room on the disk. No other member may learn of it.
+    lacks_room: bool,
 }
 
 /// What other parts of orchd can watch of a member.
@@ -122,6 +123,7 @@ impl<T: Transport> Driver<T> {
             progress,
             applied,
             compaction,
+            lacks_room: false,
         };
         let published = Published {
             state: state_rx,
@@ -145,6 +147,9 @@ impl<T: Transport> Driver<T> {
         stop: CancellationToken,
     ) -> Result<(), RaftError> {
         let outcome = self.serve(tick, queue, stop).await;
+        if let Err(error) = &outcome {
+            self.fail_pending(&ProposeError::Failed(error.to_string()));
+        }
         // The log can be opened again when this returns.
         outcome.and(self.compaction.end().await)
     }
@@ -234,19 +239,20 @@ impl<T: Transport> Driver<T> {
             return Ok(false);
         };
         if let Some(batch) = self.carry_out(effects)? {
-            // Below this level, a user may downgrade to a release that ignores the journal.
-            let persist = match self.state.level() >= Level::SIXTH {
-                true => Log::persist_with_journal,
-                false => Log::persist,
+            let (log, can_wait) = (self.log.clone(), batch.can_wait(&self.member.group()));
+            self.lacks_room = match self
+                .write(tick, move || log.persist_with_journal(&batch))
+                .await?
+            {
+                Err(LogFileError::Full) if can_wait => true,
+                written => written.map(|()| false)?,
             };
-            let log = self.log.clone();
-            self.write(tick, move || persist(&log, &batch)).await??;
             let effects = self.member.persisted()?;
             self.carry_out(effects)?;
         }
         self.reads.finish(self.applied, &self.state);
         self.publish_leadership();
-        if self.applied > before {
+        if self.applied > before && !self.lacks_room {
             let (progress, applied) = (self.progress.clone(), self.member.applied());
             // If this fails, the next start takes longer, but nothing is lost.
             if let Err(error) = self.write(tick, move || progress.note(applied)).await? {
@@ -274,8 +280,9 @@ impl<T: Transport> Driver<T> {
                 written = &mut writing => return Ok(written?),
                 () = tokio::time::sleep_until(keepalive_at) => {
                     keepalive_at = Instant::now() + interval;
-                    for message in self.member.still_writing() {
-                        self.transport.send(message);
+                    let keepalives = self.member.still_writing();
+                    if !self.lacks_room {
+                        keepalives.into_iter().for_each(|message| self.transport.send(message));
                     }
                     self.slow_writes.note(began.elapsed());
                     self.publish_leadership();
@@ -288,6 +295,9 @@ impl<T: Transport> Driver<T> {
     }
 
     fn carry_out(&mut self, effects: Effects) -> Result<Option<Batch>, RaftError> {
+        if self.lacks_room && !effects.send.is_empty() {
+            return Err(LogFileError::Full.into());
+        }
         for message in effects.send {
             self.transport.send(message);
         }
@@ -373,6 +383,14 @@ impl<T: Transport> Driver<T> {
         }
     }
 
+    fn fail_pending(&mut self, error: &ProposeError) {
+        for (_, done) in std::mem::take(&mut self.pending) {
+            if done.send(Err(error.clone())).is_err() {
+                tracing::debug!("the proposer did not wait for the outcome");
+            }
+        }
+    }
+
     fn publish_leadership(&mut self) {
         let group = self.member.group();
         self.group.send_if_modified(|known| {
@@ -386,11 +404,7 @@ impl<T: Transport> Driver<T> {
             return;
         }
         if before.established && !current.established {
-            for (_, done) in std::mem::take(&mut self.pending) {
-                if done.send(Err(ProposeError::Unknown)).is_err() {
-                    tracing::debug!("the proposer did not wait for the outcome");
-                }
-            }
+            self.fail_pending(&ProposeError::Unknown);
         }
         if before.established != current.established || before.leader != current.leader {
             let Leadership {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use orch_core::consensus::{EntryType, LogStore as _};
+use orch_core::cluster::consensus::{EntryType, LogStore as _};
 use orch_core::store::{Change, State, UNKNOWN_VERSIONS};
 use orchd_trust::seal::Seal;
 
@@ -42,7 +42,7 @@ pub fn force_new_cluster(
     let snapshot = log.newest_snapshot()?;
     let mut state = record::decode_state(&snapshot.data)?;
     let first = snapshot.get_metadata().index + 1;
-    let unreadable = |reason: orch_core::consensus::LogError, index| RaftError::BadEntry {
+    let unreadable = |reason: orch_core::cluster::consensus::LogError, index| RaftError::BadEntry {
         index,
         reason: reason.to_string(),
     };

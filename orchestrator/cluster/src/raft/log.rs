@@ -1,25 +1,30 @@
 //! The durable log: one redb file with entries, hard state and snapshots, and a [`journal`] of the
 //! newest entries.
 //!
-//! Every write is one transaction that is on disk when the call returns. Values that hold
-//! cluster content are sealed; what raft itself needs (terms, indices) is plain.
+//! Every write is one transaction. A batch is on disk when its call succeeds; a compaction may wait
+//! in the [`backlog`] for room. Values that hold cluster content are sealed; what raft itself needs
+//! (terms, indices) is plain.
 
+mod backlog;
 mod batches;
+mod files;
+#[cfg(test)]
+mod full_disk;
 mod journal;
 #[cfg(test)]
 mod torn;
 
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
-use orch_core::consensus::{Entry, LogError, LogStore, Restored, Snapshot};
+use orch_core::cluster::consensus::{Entry, LogError, LogStore, Restored, Snapshot};
 use orchd_trust::seal::Seal;
 use redb::{
-    Builder, Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable,
-    TableDefinition, TableError, WriteTransaction,
+    Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
+    TableError, WriteTransaction,
 };
 use serde::de::DeserializeOwned;
 
+use self::backlog::Backlog;
 use self::journal::Journal;
 use super::LogFileError;
 use super::record::{EntryRecord, HardStateRecord, Position, SnapshotRecord, decode, encode};
@@ -36,44 +41,21 @@ const HARD_STATE: &str = "hard-state";
 const COMPACTED: &str = "compacted";
 /// Raft id of the member that the log belongs to.
 const MEMBER: &str = "member";
-/// Replaces [`MEMBER`] while the journal may have entries that the database lacks. Releases before
-/// 0.6 then refuse the log, instead of voting and leading without those entries.
+/// What version 0.6.0 has called [`MEMBER`] while it was running. [`Log::open`] renames it.
 const JOURNALED_MEMBER: &str = "journaled-member";
-
-const DATABASE: &str = "log.redb";
 
 /// Entries that a compaction drops in one transaction. Other writes wait for it.
 const DROPPED_TOGETHER: usize = 256;
-
-/// Bytes of the file that are cached. Few, as only managers that start or are behind need the file.
-const CACHE: usize = 4 << 20;
-
-fn builder() -> Builder {
-    let mut builder = Database::builder();
-    builder.set_cache_size(CACHE);
-    builder
-}
 
 /// The durable log of one member. Clones share the file.
 #[derive(Clone)]
 pub struct Log {
     /// Locked to begin a transaction, and exclusively while the file is made smaller.
     database: Arc<RwLock<Database>>,
+    backlog: Backlog,
     journal: Arc<Mutex<Journal>>,
     seal: Seal,
     ends: Arc<Mutex<Option<Ends>>>,
-    /// Tells exactly one clone that it is the last. `None` only while this one is dropped.
-    clones: Option<Arc<()>>,
-}
-
-impl Drop for Log {
-    fn drop(&mut self) {
-        if self.clones.take().and_then(Arc::into_inner).is_some()
-            && let Err(error) = self.end_journaling()
-        {
-            tracing::warn!(%error, "cannot close the Raft log; the next start recovers it");
-        }
-    }
 }
 
 /// What a compaction keeps besides the newest snapshot.
@@ -97,31 +79,6 @@ struct Ends {
 }
 
 impl Log {
-    fn new(database: Database, journal: Journal, seal: &Seal) -> Self {
-        Self {
-            database: Arc::new(RwLock::new(database)),
-            journal: Arc::new(Mutex::new(journal)),
-            seal: seal.clone(),
-            ends: Arc::default(),
-            clones: Some(Arc::default()),
-        }
-    }
-
-    /// Makes the log of the member `id` in the empty folder `dir`, which begins with `snapshot`.
-    pub fn create(
-        dir: &Path,
-        seal: &Seal,
-        id: u64,
-        snapshot: SnapshotRecord,
-    ) -> Result<Self, LogFileError> {
-        orchd_trust::durable::create_dir(dir).map_err(|e| LogFileError::io(dir, e))?;
-        let database = builder().create(dir.join(DATABASE))?;
-        let log = Self::new(database, Journal::open(dir)?, seal);
-        log.start_over(id, &snapshot)?;
-        orchd_trust::durable::sync_dir(dir).map_err(|e| LogFileError::io(dir, e))?;
-        Ok(log)
-    }
-
     /// Replaces the content in one step: the log then belongs to the member `id` and begins with
     /// `snapshot`.
     pub fn start_over(&self, id: u64, snapshot: &SnapshotRecord) -> Result<(), LogFileError> {
@@ -138,27 +95,15 @@ impl Log {
             meta.insert(HARD_STATE, encode(&hard_state)?.as_slice())?;
             meta.insert(COMPACTED, encode(&snapshot.position)?.as_slice())?;
             meta.insert(MEMBER, encode(&id)?.as_slice())?;
-            meta.remove(JOURNALED_MEMBER)?;
             self.put_snapshot(tx, snapshot)
         })?;
         *self.known_ends() = None;
-        Ok(())
-    }
-
-    /// Opens the log in `dir`.
-    pub fn open(dir: &Path, seal: &Seal) -> Result<Self, LogFileError> {
-        let database = builder().open(dir.join(DATABASE))?;
-        let log = Self::new(database, Journal::open(dir)?, seal);
-        log.replay_journal()?;
-        Ok(log)
+        self.flush()
     }
 
     /// Raft id of the member that the log belongs to.
     pub fn member(&self) -> Result<u64, LogFileError> {
-        self.read(|tx| match has_meta(tx, JOURNALED_MEMBER)? {
-            true => meta(tx, JOURNALED_MEMBER),
-            false => meta(tx, MEMBER),
-        })
+        self.read(|tx| meta(tx, MEMBER))
     }
 
     /// Adds `snapshot`, and drops what is before it and not `kept`. Other writes can come in
@@ -268,7 +213,7 @@ impl Log {
         })
     }
 
-    /// One durable transaction.
+    /// One transaction, which is durable unless it waits for room: see [`Self::flush`].
     pub fn write(
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<(), LogFileError>,

@@ -1,9 +1,10 @@
 //! Runs consensus: one task owns the raft member, its log and the applied state.
 //!
-//! The task carries out the effects of `orch_core::consensus` in their order. It writes the log on
-//! a blocking thread, and acknowledges nothing before it is on disk. It must not know what changes
-//! mean. When the disk fails, it stops for good: a member that forgets what it acknowledged is
-//! worse than none.
+//! The task carries out the effects of `orch_core::cluster::consensus` in their order. It writes
+//! the log on a blocking thread, and acknowledges nothing before it is on disk. It must not know
+//! what changes mean. When the disk fails, it stops for good: a member that forgets what it
+//! acknowledged is worse than none. A full disk stops it only if a change or another member depends
+//! on the write.
 
 mod clock;
 mod compaction;
@@ -26,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use orch_core::consensus::{ConsensusError, Group, Leadership, MembershipChange};
+use orch_core::cluster::consensus::{ConsensusError, Group, Leadership, MembershipChange};
 use orch_core::control::ControlError;
 use orch_core::store::{self, ApplyError, Change, DecodeError, State};
 use orchd_loops::observe;
@@ -65,6 +66,9 @@ pub enum LogFileError {
     /// The database itself.
     #[error("raft log: {0}")]
     Database(Box<redb::Error>),
+    /// The log has the write, but only in memory.
+    #[error("raft log: the disk of this manager's state directory is full")]
+    Full,
     /// A value cannot be sealed or opened.
     #[error("raft log: {0}")]
     Seal(SealError),
@@ -144,6 +148,9 @@ pub enum ProposeError {
     /// The member is stopping.
     #[error("the manager is stopping")]
     Stopping,
+    /// The member has failed before the outcome was known.
+    #[error("{0}; check whether the change took effect before you retry")]
+    Failed(String),
     /// The disk is nearly full.
     #[error(
         "low disk space in this manager's state directory: {free} MiB free, changes need \
@@ -285,8 +292,7 @@ impl Raft {
     /// and applied.
     pub async fn propose(&self, changes: &[Change]) -> Result<State, ProposeError> {
         self.disk_reserve.check()?;
-        let state = self.state.borrow().clone();
-        let data = store::encode_entry(&state, &store::merged(changes))
+        let data = store::encode_entry(&store::merged(changes))
             .map_err(|e| ProposeError::Encoding(e.to_string()))?;
         let (done, outcome) = oneshot::channel();
         let began = std::time::Instant::now();

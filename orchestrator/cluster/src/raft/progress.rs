@@ -12,7 +12,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use orch_core::consensus::EntryId;
+use orch_core::cluster::consensus::EntryId;
 
 const FILE: &str = "applied";
 /// Bytes of an index and of a term.

@@ -1,7 +1,6 @@
 //! The log's own disk format: MessagePack records, independent of the raft crate's protobuf.
 
-use orch_core::consensus::{ConfState, Entry, EntryType, HardState, Snapshot};
-use orch_core::level::Level;
+use orch_core::cluster::consensus::{ConfState, Entry, EntryType, HardState, Snapshot};
 use orch_core::store::{self, Change, DecodeError, State};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -95,7 +94,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LogFileError> {
 
 /// Decodes the state of a snapshot.
 pub fn decode_state(bytes: &[u8]) -> Result<State, LogFileError> {
-    store::decode_state(bytes, Level::CURRENT).map_err(|error| match error {
+    store::decode_state(bytes).map_err(|error| match error {
         DecodeError::Newer(_) => LogFileError::Newer(error),
         DecodeError::Damaged(reason) => LogFileError::Record(reason),
     })
@@ -108,7 +107,7 @@ pub fn encode_state(state: &State) -> Result<Vec<u8>, LogFileError> {
 
 /// Decodes the changes of the entry at `index`.
 pub fn decode_changes(index: u64, bytes: &[u8]) -> Result<Vec<Change>, RaftError> {
-    store::decode_entry(bytes, Level::CURRENT).map_err(|error| match error {
+    store::decode_entry(bytes).map_err(|error| match error {
         DecodeError::Newer(_) => LogFileError::Newer(error).into(),
         DecodeError::Damaged(reason) => RaftError::BadEntry { index, reason },
     })

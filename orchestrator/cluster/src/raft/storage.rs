@@ -27,7 +27,10 @@ pub struct Storage {
 impl Storage {
     /// Opens the folder `dir`, which holds a log.
     pub fn open(dir: &Path, seal: &Seal) -> Result<Self, LogFileError> {
-        let log = Log::open(dir, seal)?;
+        Self::of(Log::open(dir, seal)?, dir)
+    }
+
+    pub(super) fn of(log: Log, dir: &Path) -> Result<Self, LogFileError> {
         let (state, outdated) = match record::decode_state(&log.newest_snapshot()?.data) {
             Ok(state) => (state, false),
             // The member keeps its log and its vote until orchd is upgraded.

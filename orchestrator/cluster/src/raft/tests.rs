@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use orch_core::consensus::{Batch, Entry, HardState, LogError, LogStore};
-use orch_core::ids::{ClusterId, NodeId};
-use orch_core::level::Level;
+use orch_core::base::ids::{ClusterId, NodeId};
+use orch_core::cluster::consensus::{Batch, Entry, HardState, LogError, LogStore};
+use orch_core::cluster::level::Level;
 use orch_core::objects::cluster::{JoinTokens, RootCa};
 use orch_core::objects::node::{Availability, NodeState, NodeStatus, Role};
 use orch_core::objects::{Cluster, ClusterSpec, Labels, Meta, Node, NodeSpec};
-use orch_core::store::{Change, Object, ObjectKey};
+use orch_core::store::{Change, ObjectKey};
 
 use redb::DatabaseError;
 
@@ -68,7 +68,7 @@ impl Running {
     }
 }
 
-fn node(n: u128) -> Change {
+pub(super) fn node(n: u128) -> Change {
     let node = Node {
         id: NodeId::from_random(n),
         meta: Meta::default(),
@@ -161,25 +161,22 @@ async fn acknowledged_entries_survive_a_kill() {
 }
 
 #[tokio::test]
-async fn journal_is_used_only_at_a_level_that_excludes_older_releases() {
-    for (level, uses_journal) in [(Level::FIFTH, false), (Level::SIXTH, true)] {
-        let (dir, copy) = (new_log(), tempfile::tempdir().unwrap());
-        let running = Running::start(dir.path());
-        let cluster = at_level(cluster(1000, 10), level);
-        running.raft.propose(&[cluster]).await.unwrap();
-        let written = running.raft.propose(&[node(1)]).await.unwrap();
-        // The files as a crash would leave them.
-        let seal = orchd_trust::fixtures::seal(dir.path());
-        let has_the_write = |files: &[&str]| {
-            for file in files {
-                std::fs::copy(dir.path().join(file), copy.path().join(file)).unwrap();
-            }
-            let log = Log::open(copy.path(), &seal).unwrap();
-            log.last_index().unwrap() == written.version()
-        };
-        assert_eq!(has_the_write(&["log.redb"]), !uses_journal);
-        assert!(has_the_write(&["log.redb", "journal"]));
-    }
+async fn acknowledged_write_is_first_only_in_the_journal() {
+    let (dir, copy) = (new_log(), tempfile::tempdir().unwrap());
+    let running = Running::start(dir.path());
+    running.raft.propose(&[cluster(1000, 10)]).await.unwrap();
+    let written = running.raft.propose(&[node(1)]).await.unwrap();
+    // The files as a crash would leave them.
+    let seal = orchd_trust::fixtures::seal(dir.path());
+    let has_the_write = |files: &[&str]| {
+        for file in files {
+            std::fs::copy(dir.path().join(file), copy.path().join(file)).unwrap();
+        }
+        let log = Log::open(copy.path(), &seal).unwrap();
+        log.last_index().unwrap() == written.version()
+    };
+    assert!(!has_the_write(&["log.redb"]));
+    assert!(has_the_write(&["log.redb", "journal"]));
 }
 
 #[tokio::test]
@@ -389,18 +386,9 @@ async fn restored_cluster_skips_versions_that_nodes_may_already_know() {
     assert_eq!(again.raft.group().borrow().voters, [9].into());
 }
 
-/// The same cluster, at a level that this orchd does not support.
-fn newer(change: Change) -> Change {
-    at_level(change, Level(Level::CURRENT.0 + 1))
-}
-
-fn at_level(change: Change, level: Level) -> Change {
-    let Change::Put(Object::Cluster(cluster)) = change else {
-        panic!("a cluster")
-    };
-    let mut cluster = Cluster::clone(&cluster);
-    cluster.level = level;
-    Change::Put(cluster.into())
+/// An entry or a snapshot of a level that this orchd does not support.
+fn newer_content() -> Vec<u8> {
+    store::header(Level(Level::CURRENT.0 + 1))
 }
 
 #[tokio::test]
@@ -408,8 +396,10 @@ async fn entry_that_needs_a_newer_orchd_is_kept_and_not_applied() {
     let dir = new_log();
     let running = Running::start(dir.path());
     let before = running.raft.propose(&[cluster(1, 0)]).await.unwrap();
-    let outcome = running.raft.propose(&[newer(cluster(1, 0))]).await;
-    assert_eq!(outcome, Err(ProposeError::Unknown));
+    let (data, (done, outcome)) = (newer_content(), oneshot::channel());
+    let request = Request::Propose { data, done };
+    running.raft.request(request).await.unwrap();
+    assert_eq!(outcome.await.unwrap(), Err(ProposeError::Unknown));
     assert!(running.raft.is_outdated());
     assert_eq!(running.kill().await, before);
     // It is the same after a start, and the entry is there for a newer orchd.
@@ -427,8 +417,9 @@ async fn entry_that_needs_a_newer_orchd_is_kept_and_not_applied() {
 async fn member_starts_with_a_snapshot_that_only_a_newer_orchd_can_read() {
     let dir = tempfile::tempdir().unwrap();
     let seal = orchd_trust::fixtures::seal(dir.path());
-    let changes = vec![newer(cluster(1, 0))];
-    restore(dir.path(), &seal, 7, State::default(), changes).unwrap();
+    let position = record::Position { index: 9, term: 1 };
+    let snapshot = record::sole_snapshot(7, position, newer_content());
+    Log::create(dir.path(), &seal, 7, snapshot).unwrap();
     let running = Running::start(dir.path());
     assert!(running.raft.is_outdated());
     let refused = running.raft.propose(&[node(1)]).await;

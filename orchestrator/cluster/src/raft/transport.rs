@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use orch_core::consensus::{Input, Message};
+use orch_core::cluster::consensus::{Input, Message};
 
 /// Carries messages to and from the other managers. Messages may be lost, duplicated and reordered;
 /// they must come from authenticated managers only.

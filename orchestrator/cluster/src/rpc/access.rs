@@ -7,7 +7,7 @@
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::Cluster;
 use orch_core::objects::node::Role;
 use orch_core::store::State;
@@ -59,7 +59,6 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/RenewLeases", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportTls", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/WatchLogRequests", ANY_MEMBER),
-    ("/orch.node.v1.Dispatcher/SendLog", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/Leave", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/Claim", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportHost", ANY_MEMBER),
@@ -69,7 +68,6 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Managers/Carry", Access::Peers),
     ("/orch.node.v1.Managers/Enroll", MANAGERS),
     ("/orch.node.v1.Managers/Control", MANAGERS),
-    ("/orch.node.v1.Managers/ReadLogs", MANAGERS),
     ("/orch.node.v1.Managers/InForce", MANAGERS),
     ("/orch.node.v1.Managers/RequestCallBack", MANAGERS),
     ("/orch.node.v1.Managers/ReadUsage", MANAGERS),

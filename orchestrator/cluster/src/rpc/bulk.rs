@@ -2,7 +2,7 @@
 
 use std::io;
 
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orchd_link::call_back::notice_loss;
 use orchd_trust::pki::tls;
 

@@ -7,8 +7,8 @@ use std::io;
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt::Linger};
-use orch_core::ids::{NodeId, TaskId};
-use orch_core::objects::{Level, Node};
+use orch_core::base::ids::{NodeId, TaskId};
+use orch_core::objects::Node;
 use orch_core::store::State;
 use orch_proto::RequestCallBackRequest;
 use orchd_link::call_back::notice_loss;
@@ -27,8 +27,6 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a stream waits for a lost node whose task has not been given up.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The first level whose nodes call back.
-const CALLS_BACK: Level = Level(3);
 
 impl Control {
     /// A connection on which `node` answers HTTP requests.
@@ -113,10 +111,6 @@ fn reachable(node: Option<&Node>) -> Result<String, WriteError> {
     let name = node.name();
     if !node.may_serve() {
         let words = format!("node {name} is down: see \"orchctl node ls\"");
-        return Err(WriteError::Unavailable(words));
-    }
-    if node.level() < CALLS_BACK {
-        let words = format!("orchd on node {name} is too old for remote access: upgrade it");
         return Err(WriteError::Unavailable(words));
     }
     Ok(name.to_owned())

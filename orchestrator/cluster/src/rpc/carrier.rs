@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::consensus::{self, Input, Message, MessageType};
+use orch_core::cluster::consensus::{self, Input, Message, MessageType};
 use orch_proto::RaftPiece;
 use orch_proto::managers_client::ManagersClient;
 use orchd_loops::observe;
@@ -379,7 +379,7 @@ fn split(message: &Message) -> Result<Vec<RaftPiece>, RpcError> {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::consensus::Entry;
+    use orch_core::cluster::consensus::Entry;
 
     use super::*;
 

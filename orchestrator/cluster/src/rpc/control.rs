@@ -10,16 +10,13 @@ use orch_core::objects::token::Role;
 use orch_core::store::State;
 use orch_core::usage::{Reports, Usage};
 use orch_proto::managers_client::ManagersClient;
-use orch_proto::{
-    ControlRequest, InForceRequest, LogLine, ReadLogsRequest, ReadUsageRequest,
-    RequestCallBackRequest,
-};
+use orch_proto::{ControlRequest, InForceRequest, ReadUsageRequest, RequestCallBackRequest};
 use orchd_trust::pki::credentials::Credentials;
 use orchd_trust::pki::tls;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 
 use crate::manager::{ManagerHandle, WriteError};
 use orchd_link::connection::{self, Timeouts};
@@ -155,19 +152,6 @@ impl Control {
         }
     }
 
-    /// Has the leader read logs. The stream ends when it stops leading.
-    pub(super) async fn open_logs(
-        &self,
-        wanted: &ReadLogsRequest,
-    ) -> Result<Streaming<LogLine>, WriteError> {
-        self.until_led(async || {
-            let leader = self.manager.leader().ok_or(WriteError::NotLeader)?;
-            let lines = self.connect(leader).await?.read_logs(wanted.clone()).await;
-            answered(lines)
-        })
-        .await
-    }
-
     /// Has the leader ask a node to connect to this manager.
     pub(super) async fn request_call_back(
         &self,
@@ -194,7 +178,7 @@ impl Control {
     }
 
     /// This manager's state with the samples of all nodes. They are missing if the leader does not
-    /// respond within a moment, or is of an older release.
+    /// respond within a moment.
     pub async fn usage(&self) -> Usage {
         let asked = tokio::time::timeout(USAGE_TIMEOUT, self.ask_for_usage()).await;
         let mut usage = asked.ok().flatten().unwrap_or_default();
@@ -245,7 +229,7 @@ impl Control {
         delegated: &Delegated,
     ) -> Result<Option<String>, WriteError> {
         let failed = |error: String| WriteError::Unavailable(error);
-        delegated.command.check_level(&self.manager.state())?;
+        delegated.command.check_upgrade(&self.manager.state())?;
         let mut client = self.connect(leader).await?;
         let request = encode_command(delegated).map_err(|e| failed(e.to_string()))?;
         let answer = tokio::time::timeout(ANSWER, client.control(request)).await;

@@ -10,37 +10,36 @@ use std::time::SystemTime;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
+use orch_core::base::elements::{Elements, Unreadable};
+use orch_core::base::ids::NetworkId;
+use orch_core::cluster::dispatch::{Acknowledged, Acknowledgement, Claimant, TaskReport};
+use orch_core::cluster::fitness;
 use orch_core::control::{self, AttachmentNames};
-use orch_core::dispatch::{Acknowledged, Acknowledgement, Claimant, TaskReport};
-use orch_core::elements::{Elements, Unreadable};
-use orch_core::fitness;
-use orch_core::ids::NetworkId;
-use orch_core::level::Level;
-use orch_core::network::Family;
+use orch_core::networking::network::Family;
 use orch_core::objects::HostRanges;
 use orch_core::objects::node::{HostIdentity, NodeDescription, TakenPort, TlsInfo};
 use orch_proto::{
     AcknowledgeRequest, AcknowledgeResponse, AttachRequest, AttachResponse, ClaimRequest,
     ClaimResponse, DetachRequest, DetachResponse, HeartbeatRequest, HeartbeatResponse,
-    LeaveRequest, LeaveResponse, LogLine, LogRequest, NameAttachmentRequest,
-    NameAttachmentResponse, ReportActivityRequest, ReportActivityResponse, ReportAddressesRequest,
-    ReportAddressesResponse, ReportArtifactsRequest, ReportArtifactsResponse,
-    ReportEncryptionRequest, ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse,
-    ReportHostRequest, ReportHostResponse, ReportPortsRequest, ReportPortsResponse,
-    ReportRangesRequest, ReportRangesResponse, ReportStorageRequest, ReportStorageResponse,
-    ReportTasksRequest, ReportTasksResponse, ReportTlsRequest, ReportTlsResponse,
-    ReportUsageRequest, ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse,
-    SendLogResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
-    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
+    LeaveRequest, LeaveResponse, LogRequest, NameAttachmentRequest, NameAttachmentResponse,
+    ReportActivityRequest, ReportActivityResponse, ReportAddressesRequest, ReportAddressesResponse,
+    ReportArtifactsRequest, ReportArtifactsResponse, ReportEncryptionRequest,
+    ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse, ReportHostRequest,
+    ReportHostResponse, ReportPortsRequest, ReportPortsResponse, ReportRangesRequest,
+    ReportRangesResponse, ReportStorageRequest, ReportStorageResponse, ReportTasksRequest,
+    ReportTasksResponse, ReportTlsRequest, ReportTlsResponse, ReportUsageRequest,
+    ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse, SessionMessage,
+    SessionRequest, SyncAttachmentsRequest, SyncAttachmentsResponse, WatchLogRequestsRequest,
+    dispatcher_server,
 };
 use tokio::sync::{oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 use super::access::Peer;
+use super::call_requests::CallRequests;
 use super::feed::{Publisher, Source};
-use super::logs::Logs;
 use super::refused::write_refused;
 use crate::manager::{ManagerHandle, SessionEvent};
 use orchd_link::{clock, wire};
@@ -50,7 +49,7 @@ pub(super) struct Dispatcher {
     manager: ManagerHandle,
     acknowledged: watch::Sender<Acknowledged>,
     source: Source,
-    logs: Logs,
+    calls: CallRequests,
     stop: CancellationToken,
 }
 
@@ -58,7 +57,7 @@ impl Dispatcher {
     /// Sessions end when `stop` is cancelled. The caller runs the publisher.
     pub(super) fn new(
         manager: ManagerHandle,
-        logs: Logs,
+        calls: CallRequests,
         stop: CancellationToken,
     ) -> (Self, Publisher) {
         let acknowledged = watch::Sender::default();
@@ -67,7 +66,7 @@ impl Dispatcher {
             manager,
             acknowledged,
             source,
-            logs,
+            calls,
             stop,
         };
         (dispatcher, publisher)
@@ -152,8 +151,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             sample: Box::new(sample),
         };
         self.manager.session(measured).await;
-        let details_on_demand = self.manager.state().level() >= Level::FIFTH;
-        Ok(Response::new(ReportUsageResponse { details_on_demand }))
+        Ok(Response::new(ReportUsageResponse {
+            details_on_demand: true,
+        }))
     }
 
     async fn report_activity(
@@ -386,7 +386,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let reports = wire::decode_request("volume reports", &request.into_inner().reports)?;
         self.manager
             .write(move |tx| {
-                orch_core::volume_lifecycle::report(tx, &node, reports);
+                orch_core::volumes::volume_lifecycle::report(tx, &node, reports);
                 Ok(())
             })
             .await
@@ -400,7 +400,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<orch_proto::RenewLeasesResponse>, Status> {
         let node = Peer::of(&request)?.node;
         let state = self.manager.current().await.map_err(write_refused)?;
-        let grants = wire::encode(&orch_core::volume_lifecycle::grants(&state, &node))?;
+        let grants = wire::encode(&orch_core::volumes::volume_lifecycle::grants(&state, &node))?;
         Ok(Response::new(orch_proto::RenewLeasesResponse { grants }))
     }
 
@@ -455,22 +455,13 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<WatchLogRequestsRequest>,
     ) -> Result<Response<Self::WatchLogRequestsStream>, Status> {
-        let requests = self.logs.requests(Peer::of(&request)?.node);
+        let requests = self.calls.watch(Peer::of(&request)?.node);
         let stopped = self.stop.clone().cancelled_owned();
-        let requests = ReceiverStream::new(requests).map(Ok).take_until(stopped);
-        Ok(Response::new(requests.boxed()))
-    }
-
-    async fn send_log(
-        &self,
-        request: Request<Streaming<LogLine>>,
-    ) -> Result<Response<SendLogResponse>, Status> {
-        let node = Peer::of(&request)?.node;
-        let answering = self.logs.answer(&node, request.into_inner());
-        match self.stop.run_until_cancelled(answering).await {
-            Some(answered) => answered.map(|()| Response::new(SendLogResponse {})),
-            None => Err(Status::unavailable("the manager is stopping")),
-        }
+        let requests = ReceiverStream::new(requests).map(|request| {
+            let call_back = Some(request);
+            Ok(LogRequest { call_back })
+        });
+        Ok(Response::new(requests.take_until(stopped).boxed()))
     }
 
     async fn leave(

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use orch_core::dispatch::{
+use orch_core::base::ids::NodeId;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::{
     Acknowledged, Affected, Drain, EncodeError, InForce, Message, Piece, Publication, SessionSender,
 };
-use orch_core::ids::NodeId;
-use orch_core::time::Timestamp;
 use orch_proto::SessionMessage;
 use tokio::sync::{Notify, mpsc, watch};
 use tonic::Status;

@@ -2,41 +2,41 @@
 //! commands that users sent to other managers.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use orch_core::consensus;
+use orch_core::cluster::consensus;
+use orch_core::cluster::level::Level;
 use orch_core::control;
-use orch_core::level::Level;
 use orch_proto::{
     CallBackRequest, CarryResponse, ControlRequest, ControlResponse, EnrollRequest, EnrollResponse,
-    InForceRequest, InForceResponse, LogLine, LogRequest, RaftPiece, ReadLogsRequest,
-    ReadUsageRequest, ReadUsageResponse, RequestCallBackRequest, RequestCallBackResponse,
-    managers_server,
+    InForceRequest, InForceResponse, RaftPiece, ReadUsageRequest, ReadUsageResponse,
+    RequestCallBackRequest, RequestCallBackResponse, managers_server,
 };
 use orchd_trust::pki::Identity;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::access::Peer;
+use super::call_requests::CallRequests;
 use super::carrier::{FROM_ADDRESS, FROM_ID, Inbound, Inbox};
 use super::control::{decode_command, run_here};
 use super::feed::Source;
-use super::logs::{Logs, PATIENCE};
 use super::refused::write_refused;
 use crate::manager::{ManagerHandle, WriteError};
 use orchd_link::wire;
 
 /// Maximum number of bytes of a raft message, which may hold a snapshot of the state.
 const MAX_RAFT_MESSAGE: usize = 1 << 30;
+/// Time that a node has to take a request for a call back.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Serves the other managers.
 pub(super) struct Managers {
     manager: ManagerHandle,
     inbox: Inbox,
     source: Source,
-    logs: Logs,
+    calls: CallRequests,
     stop: CancellationToken,
 }
 
@@ -46,14 +46,14 @@ impl Managers {
     pub(super) fn new(
         manager: ManagerHandle,
         (inbox, source): (Inbox, Source),
-        logs: Logs,
+        calls: CallRequests,
         stop: CancellationToken,
     ) -> Self {
         Self {
             manager,
             inbox,
             source,
-            logs,
+            calls,
             stop,
         }
     }
@@ -137,17 +137,33 @@ impl managers_server::Managers for Managers {
         request: Request<EnrollRequest>,
     ) -> Result<Response<EnrollResponse>, Status> {
         let node = Peer::of(&request)?.node;
-        let EnrollRequest { address, level } = request.into_inner();
-        let level = Level(level).max(Level::FIRST);
+        let EnrollRequest {
+            address,
+            level,
+            replaces,
+        } = request.into_inner();
         let address: SocketAddr = address
             .parse()
             .map_err(|_| Status::invalid_argument(format!("\"{address}\" is not ADDRESS:PORT")))?;
         let raft_id = rand::random_range(1..=u64::MAX);
         let of = node.clone();
-        self.manager
-            .write(move |tx| control::enroll(tx, &of, (raft_id, address), level))
-            .await
-            .map_err(write_refused)?;
+        let enrollment = control::Enrollment {
+            raft_id,
+            address,
+            level: Level(level),
+            replaces,
+        };
+        let enrolled = self
+            .manager
+            .write(move |tx| control::enroll(tx, &of, enrollment));
+        if let control::EnrollmentOutcome::Conflict(known) =
+            enrolled.await.map_err(write_refused)?
+        {
+            return Ok(Response::new(EnrollResponse {
+                conflict: Some(known),
+                ..EnrollResponse::default()
+            }));
+        }
         tracing::info!(%node, raft_id, %address, "a manager enrolled");
         let state = self.manager.state();
         let unlock_key = state
@@ -157,6 +173,7 @@ impl managers_server::Managers for Managers {
             raft_id,
             version: state.version(),
             unlock_key: unlock_key.unwrap_or_default(),
+            conflict: None,
         }))
     }
 
@@ -203,33 +220,13 @@ impl managers_server::Managers for Managers {
         let RequestCallBackRequest { node_id, id } = request.into_inner();
         let node = control::find_node(&state, &node_id).map_err(|e| write_refused(e.into()))?;
         let manager = caller.address.to_string();
-        let request = LogRequest {
-            call_back: Some(CallBackRequest { id, manager }),
-            ..LogRequest::default()
-        };
-        match tokio::time::timeout(PATIENCE, self.logs.send(&node.id, request)).await {
+        let request = CallBackRequest { id, manager };
+        match tokio::time::timeout(PATIENCE, self.calls.send(&node.id, request)).await {
             Ok(Some(())) => Ok(Response::new(RequestCallBackResponse {})),
             Ok(None) | Err(_) => Err(Status::unavailable(format!(
                 "orchd on node {} is not responding: see `systemctl status orchd` there",
                 node.name()
             ))),
         }
-    }
-
-    type ReadLogsStream = ReceiverStream<Result<LogLine, Status>>;
-
-    async fn read_logs(
-        &self,
-        request: Request<ReadLogsRequest>,
-    ) -> Result<Response<Self::ReadLogsStream>, Status> {
-        if !self.manager.leads() {
-            return Err(write_refused(WriteError::NotLeader));
-        }
-        let (out, lines) = mpsc::channel(1);
-        let logs = self.logs.clone();
-        let reading = logs.read(self.manager.clone(), request.into_inner(), out);
-        let stop = self.stop.clone();
-        tokio::spawn(async move { stop.run_until_cancelled(reading).await });
-        Ok(Response::new(ReceiverStream::new(lines)))
     }
 }

@@ -5,9 +5,9 @@
 //! | `access` | which callers may make which calls: one table, enforced in one place |
 //! | `accept` | TLS on accepted connections |
 //! | `places` | how many connections an address may have before it authenticates |
-//! | `server`, `ca`, `dispatcher`, `feed`, `logs`, `managers` | the calls that a manager takes |
-//! | `control`, `log_reader`, `carrier` | a manager's calls to the other managers |
-//! | `call_back` | a manager's connections to nodes, which the nodes open |
+//! | `server`, `ca`, `dispatcher`, `feed`, `managers` | the calls that a manager takes |
+//! | `control`, `carrier` | a manager's calls to the other managers |
+//! | `call_back`, `call_requests` | a manager's connections to nodes, which the nodes open |
 //! | `refused` | refused writes on the wire |
 //! | `pace` | a rate limiter |
 //!
@@ -18,12 +18,11 @@ mod access;
 mod bulk;
 mod ca;
 pub mod call_back;
+mod call_requests;
 pub mod carrier;
 pub mod control;
 mod dispatcher;
 mod feed;
-pub mod log_reader;
-mod logs;
 mod managers;
 mod pace;
 mod places;

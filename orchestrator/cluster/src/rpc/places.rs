@@ -104,7 +104,7 @@ mod tests {
     async fn node_can_connect_when_unknown_hosts_use_all_of_their_places() {
         let manager = TestManager::plain().await;
         let mut state = manager.handle.state();
-        let node = state.node(&orch_core::ids::NodeId::from_random(MANAGER));
+        let node = state.node(&orch_core::base::ids::NodeId::from_random(MANAGER));
         let mut node = Node::clone(node.unwrap());
         let member: IpAddr = "192.0.2.1".parse().unwrap();
         node.status.address = Some(member);

@@ -17,9 +17,9 @@ use tonic::transport::Server;
 use super::accept::{self, Identification};
 use super::access::{Access, GuardLayer, TABLE};
 use super::ca::Ca;
+use super::call_requests::CallRequests;
 use super::carrier::Inbox;
 use super::dispatcher::Dispatcher;
-use super::logs::Logs;
 use super::managers::Managers;
 use crate::manager::ManagerHandle;
 use orchd_link::connection::Timeouts;
@@ -29,9 +29,8 @@ use orchd_link::wire;
 const GRACE: Duration = Duration::from_secs(2);
 /// Bytes of a call that may wait for their reader. Then the sender waits.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// The same for all calls of a connection. It has room for many slow readers: nodes of older
-/// releases send logs and heartbeats on one connection. HTTP/2 also ends a connection when too many
-/// short messages wait, and measures that by this window.
+/// The same for all calls of a connection. HTTP/2 also ends a connection when too many short
+/// messages wait, and measures that by this window.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// Serves on `listener` until `stop` is cancelled. Raft's messages go to `inbox`. New connections
@@ -59,15 +58,15 @@ pub(super) async fn serve_with(
     let identification = Identification::new(credentials)?;
     let (mut accepting, incoming) =
         accept::accept(listener, identification, manager.clone(), stop.clone());
-    let logs = Logs::default();
-    let (dispatcher, publisher) = Dispatcher::new(manager.clone(), logs.clone(), stop.clone());
+    let calls = CallRequests::default();
+    let (dispatcher, publisher) = Dispatcher::new(manager.clone(), calls.clone(), stop.clone());
     let publishing = observe("publication", publisher.run());
     let publishing = tokio::spawn(stop.clone().run_until_cancelled_owned(publishing));
     let source = dispatcher.source();
     let dispatcher = DispatcherServer::new(dispatcher)
         .max_decoding_message_size(wire::MAX_MESSAGE)
         .max_encoding_message_size(wire::MAX_MESSAGE);
-    let managers = Managers::new(manager.clone(), (inbox, source), logs, stop.clone());
+    let managers = Managers::new(manager.clone(), (inbox, source), calls, stop.clone());
     let managers = ManagersServer::new(managers).max_decoding_message_size(wire::MAX_MESSAGE);
     let patience = Timeouts::of_nodes(manager.tick());
     let serving = Server::builder()

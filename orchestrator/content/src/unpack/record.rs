@@ -30,7 +30,8 @@ pub(super) struct Record {
     /// The files of an update in progress, each of which may be in place already.
     #[serde(default, skip_serializing_if = "Files::is_empty")]
     pub staged: Files,
-    /// Version 0.4.0 has none. They are added when the next task starts.
+    /// `None` before the first update has ended, and in some records that a backup brings along.
+    /// They are added when the next task starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Details>,
 }

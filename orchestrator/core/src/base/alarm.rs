@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::marks::Marks;
-use crate::time::Timestamp;
+use crate::base::marks::Marks;
+use crate::base::time::Timestamp;
 
 /// Collects the times at which one service must be looked at again, and keeps the earliest.
 #[derive(Debug, Default)]

@@ -1,14 +1,12 @@
-//! The types that other crates store or send. See [`crate::codec`].
+//! The types that other crates store or send. See [`crate::base::codec`].
 
 use std::collections::BTreeSet;
 
-use crate::agent::holdings::Holdings;
-use crate::codec::{self, Decode, DecodeError, Encode, EncodeError};
+use crate::base::codec::{self, Decode, DecodeError, Encode, EncodeError};
+use crate::base::elements::Elements;
+use crate::cluster::dispatch::{Acknowledgement, Assignment, AssignmentChange, TaskReport};
+use crate::cluster::fitness::FitnessReport;
 use crate::control::{Command, ControlError, Delegated};
-use crate::dispatch::{Acknowledgement, Assignment, AssignmentChange, TaskReport};
-use crate::elements::Elements;
-use crate::fitness::FitnessReport;
-use crate::lease::Grants;
 use crate::objects::artifact::{Digest, Inventory, Standing};
 use crate::objects::disk::DiskVolumes;
 use crate::objects::encryption::EncryptionReport;
@@ -16,9 +14,10 @@ use crate::objects::floating::AddressReports;
 use crate::objects::node::{HostIdentity, NodeDescription, TakenPort, TlsInfo};
 use crate::objects::operation::VolumeReport;
 use crate::objects::{HostRanges, Task};
-use crate::sleep::ActivityReport;
-use crate::store::DatedState;
+use crate::projects::sleep::ActivityReport;
+use crate::tasks::agent::holdings::Holdings;
 use crate::usage::{NodeSample, Reports};
+use crate::volumes::lease::Grants;
 
 /// `A => B` is for a value that is written as an `A`, and read as a `B`.
 macro_rules! codec {
@@ -45,7 +44,6 @@ macro_rules! codec {
 // In files.
 codec!(Assignment);
 codec!(AssignmentChange);
-codec!(DatedState);
 codec!(Holdings);
 
 // Between managers.

@@ -13,8 +13,8 @@ use imbl::ordmap::DiffItem;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::elements::Elements;
-use crate::planted::{self, Fault};
+use crate::base::elements::Elements;
+use crate::base::planted::{self, Fault};
 
 /// A value whose changes can be sent as differences.
 pub trait Differ {
@@ -268,7 +268,7 @@ macro_rules! differences {
         pub struct $difference {
             $(
                 #[serde(default, skip_serializing_if = "Option::is_none")]
-                $field: Option<<$type as $crate::difference::Differ>::Difference>,
+                $field: Option<<$type as $crate::base::difference::Differ>::Difference>,
             )+
         }
 
@@ -280,13 +280,13 @@ macro_rules! differences {
             }
         }
 
-        impl $crate::difference::Differ for $whole {
+        impl $crate::base::difference::Differ for $whole {
             type Difference = $difference;
 
             fn difference(&self, next: &Self) -> Option<$difference> {
                 let $whole { $($field,)+ $($($other: _,)+)? } = self;
                 let difference = $difference {
-                    $($field: $crate::difference::Differ::difference($field, &next.$field),)+
+                    $($field: $crate::base::difference::Differ::difference($field, &next.$field),)+
                 };
                 difference.is_any().then_some(difference)
             }
@@ -294,7 +294,7 @@ macro_rules! differences {
             fn apply(&mut self, difference: $difference) {
                 $(
                     if let Some(difference) = difference.$field {
-                        $crate::difference::Differ::apply(&mut self.$field, difference);
+                        $crate::base::difference::Differ::apply(&mut self.$field, difference);
                     }
                 )+
             }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::ServiceId;
-use crate::scope::{Scope, Unit};
+use crate::base::ids::ServiceId;
+use crate::base::scope::{Scope, Unit};
 
 /// The marks of units. Most units have none.
 #[derive(Debug, Clone)]

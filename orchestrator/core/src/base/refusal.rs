@@ -46,7 +46,7 @@ pub enum ControlError {
     /// The caller may not do that.
     #[error("{0}")]
     PermissionDenied(String),
-    /// The caller's role does not allow a field of the request. Level 4.
+    /// The caller's role does not allow a field of the request.
     #[error("{field}: {reason}{}", further_lines(grant.as_ref(), others))]
     Forbidden {
         /// The field, by its name in the Engine API.
@@ -56,7 +56,7 @@ pub enum ControlError {
         /// See [`MissingRight::grant`].
         #[serde(default)]
         grant: Option<String>,
-        /// What else the request lacks. Releases before 0.5 show only the first field.
+        /// What else the request lacks.
         #[serde(default)]
         others: Vec<MissingRight>,
     },

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::ids::{ServiceId, TaskId};
+use crate::base::ids::{ServiceId, TaskId};
 use crate::objects::{Service, Task};
 use crate::store::State;
 

@@ -66,15 +66,6 @@ impl Add<Duration> for Timestamp {
     }
 }
 
-/// Whether an orchd below level 4 can parse this valid duration: it knows only whole numbers of
-/// `ms`, `s`, `m` and `h`.
-pub(crate) fn is_basic_duration(text: &str) -> bool {
-    text != "0"
-        && text
-            .chars()
-            .all(|c| c.is_ascii_digit() || "msh".contains(c))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::refusal::ControlError;
+use crate::cluster::outage::GRACE_PERIOD;
+use crate::objects::Node;
 use crate::objects::node::{NodeDescription, NodeState, StorageFault, Unfit};
-use crate::objects::{Level, Node};
-use crate::outage::GRACE_PERIOD;
-use crate::refusal::ControlError;
 use crate::store::Tx;
 
 /// Time after which an isolated node is unfit. If the fault is the whole cluster's, the other nodes
@@ -22,7 +22,7 @@ pub struct FitnessReport {
     pub fault: Option<HostFault>,
     /// For how long no other node has answered through the tunnel.
     pub isolated_for: Option<Duration>,
-    /// Set if `fault` is one of the engine or of a disk. Older nodes do not report it.
+    /// Set if `fault` is one of the engine or of a disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageFault>,
 }
@@ -75,7 +75,7 @@ pub fn report_fitness(
 fn isolation(tx: &Tx<'_>, node: &Node, age: Duration) -> Option<HostFault> {
     let mut connected = tx.nodes().filter(|other| {
         let is_ready = other.status.state == NodeState::Ready;
-        other.id != node.id && is_ready && other.level() >= Level::FOURTH && !other.isolated
+        other.id != node.id && is_ready && !other.isolated
     });
     // A restarted orchd counts from zero again.
     let has_lasted = age >= ISOLATION_TIMEOUT || (node.isolated && node.unfit.is_some());

@@ -14,22 +14,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::consensus::{Group, Step};
+use crate::base::ids::NodeId;
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
+use crate::cluster::consensus::{Group, Step};
+use crate::cluster::dispatch::{Claimant, Claims, DECISION, Finding, Sessions, Timeouts, Verdict};
+use crate::cluster::outage;
+use crate::cluster::reconcile::Reconciler;
 use crate::control;
-use crate::dispatch::{Claimant, Claims, DECISION, Finding, Sessions, Timeouts, Verdict};
-use crate::ids::NodeId;
-use crate::monitor::Monitor;
 use crate::objects::node::NodeState;
 use crate::objects::{ClusterSpec, Node};
-use crate::outage;
-use crate::planted::{self, Fault};
-use crate::reconcile::Reconciler;
-use crate::sleep::{ActivityReport, Sleeper};
-use crate::stacks::PlanRunner;
+use crate::projects::sleep::{ActivityReport, Sleeper};
+use crate::projects::stacks::PlanRunner;
 use crate::store::usage::{NodeSample, Usage};
 use crate::store::{Change, Entropy, State, Tx};
-use crate::time::Timestamp;
-use crate::volume_lifecycle::LeaseTimer;
+use crate::tasks::monitor::Monitor;
+use crate::volumes::volume_lifecycle::LeaseTimer;
 
 /// Limit of reconciliation passes in a row. Reaching it means that the decisions have a bug.
 const MAX_PASSES: u32 = 200;

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::Alarm;
+use crate::base::alarm::Alarm;
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::node::{NodeState, Outage};
 use crate::objects::task::RestartPolicy;
 use crate::objects::{Node, Service, Task};
-use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
 
 /// Swarm's time from the loss of a node to the start of replacements, with its defaults: three
 /// heartbeats of 5 s, and the restart delay. Also the time that an unfit node has to recover.

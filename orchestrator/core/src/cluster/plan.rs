@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::Clockwork;
-use crate::consensus::Group;
+use crate::base::alarm::Clockwork;
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::time::Timestamp;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::TaskReport;
+use crate::cluster::reconcile;
 use crate::control::{self, Command, ControlError};
-use crate::dispatch::TaskReport;
-use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::operation::{
     CopyEvent, Goal, OperationEvent, OperationKind, Phase, Progress, VolumeReport,
@@ -22,9 +24,8 @@ use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Node, ServiceSpec, SlotId, Task};
 use crate::store::usage::Usage;
 use crate::store::{ApplyError, Change, Entropy, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
-use crate::{reconcile, volume_lifecycle};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_lifecycle;
 
 /// How far to look ahead: an update may have pauses.
 const HORIZON: Duration = Duration::from_secs(24 * 3600);
@@ -309,8 +310,7 @@ fn slots(state: &State) -> Slots<'_> {
         if let TaskOwner::Service { name, slot, .. } = &task.owner {
             let known = slots.entry((name, slot, task.is_canary)).or_insert(task);
             // A task that waits to take over says more than the one that it cannot replace.
-            let waits =
-                |task: &Task| task.takeover.is_some() && task.desired == DesiredState::Ready;
+            let waits = |task: &Task| task.takes_over && task.desired == DesiredState::Ready;
             if waits(task) || (task.is_serving() && !waits(known)) {
                 *known = task;
             }

@@ -17,18 +17,18 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::alarm::{Alarms, Clockwork};
-use crate::bans;
-use crate::difference::Listed as _;
-use crate::ids::ServiceId;
-use crate::scope::{Scope, Unit};
+use crate::base::alarm::{Alarms, Clockwork};
+use crate::base::difference::Listed as _;
+use crate::base::ids::ServiceId;
+use crate::base::scope::{Scope, Unit};
+use crate::base::time::Timestamp;
+use crate::cluster::{cluster_backup, level, outage, trust};
+use crate::networking::bans;
+use crate::networking::{allocate, floating};
 use crate::store::usage::Usage;
 use crate::store::{Change, Entropy, State, Tx};
-use crate::time::Timestamp;
-use crate::{
-    allocate, artifacts, cluster_backup, floating, level, orchestrate, outage, schedule, trust,
-    volume_lifecycle,
-};
+use crate::tasks::{artifacts, orchestrate, schedule};
+use crate::volumes::volume_lifecycle;
 use shortage::{Shortage, Shortages};
 
 /// Time between two complete passes. They only check the others, so they can be rare.

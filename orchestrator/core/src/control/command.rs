@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::receiver::{self, ReceiverCommand};
+use super::membership::backup_schedule;
+use super::membership::receiver::{self, ReceiverCommand};
+use super::membership::upgrade;
+use super::networking::floating;
+use super::networking::{ban, http, policy};
+use super::services::sleep;
 use super::stack::{self, StackCommand};
-use super::{
-    AddressCommand, TokenCommand, VolumeCommand, features, floating, sleep, token, volume_lifecycle,
-};
-use super::{BackupCommand, BanCommand, HttpCommand, backup_schedule, ban, http, policy};
+use super::volumes::volume_lifecycle;
+use super::{AddressCommand, TokenCommand, VolumeCommand, token};
+use super::{BackupCommand, BanCommand, HttpCommand};
 use super::{
     ControlError, NewSecrets, Switch, Upload, accept_volumes, create_file, create_network,
     create_service, give_credentials, label_file, promote_service, put_artifact, rebalance,
@@ -17,9 +21,9 @@ use super::{
     revert_volumes, rollback_service, run_service, start_service, switch_encryption,
     update_cluster, update_node, update_service,
 };
-use crate::allocate::fixed;
-use crate::consensus::Group;
-use crate::ids::{FileId, NetworkId, NodeId, ServiceId};
+use crate::base::ids::{FileId, NetworkId, NodeId, ServiceId};
+use crate::cluster::consensus::Group;
+use crate::networking::allocate::fixed;
 use crate::objects::{
     ClusterSpec, FileKind, FileSpec, Labels, NetworkSpec, NodeSpec, RegistryCredentials,
     ServiceSpec, SleepPhase,
@@ -55,7 +59,7 @@ pub enum Command {
     StartService(ServiceId),
     /// Lets the sleep group with this name fall asleep.
     Sleep(String),
-    /// The same, even if that cuts off its clients. Level 6.
+    /// The same, even if that cuts off its clients.
     ForceSleep(String),
     /// Wakes it.
     Wake(String),
@@ -133,10 +137,10 @@ pub enum Command {
 }
 
 impl Command {
-    /// Fails unless every node understands this command. The leader checks that too, but an older
-    /// leader would not notice the fields that it does not know.
-    pub fn check_level(&self, state: &State) -> Result<(), ControlError> {
-        features::check(state, self)
+    /// Fails if it must wait for the end of an upgrade. [`run`] checks that too, but a leader with
+    /// the previous release does not.
+    pub fn check_upgrade(&self, state: &State) -> Result<(), ControlError> {
+        upgrade::check(state, self)
     }
 }
 
@@ -147,6 +151,7 @@ pub fn run(
     command: Command,
     managers: &Group,
 ) -> Result<Option<String>, ControlError> {
+    upgrade::check(tx, &command)?;
     if matches!(command, Command::Stack(_)) {
         return run_unrecorded(tx, command, managers);
     }
@@ -164,7 +169,6 @@ pub(super) fn run_unrecorded(
     command: Command,
     managers: &Group,
 ) -> Result<Option<String>, ControlError> {
-    features::check(tx, &command)?;
     let mut woken = deployed_groups(tx, &command);
     let created = apply(tx, command, managers)?;
     woken.retain(|group| tx.sleepers(group).next().is_some());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::ControlError;
-use crate::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::base::ids::{FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::{FileKind, Network, Node, Service, StoredFile, Task};
 use crate::store::State;
 

@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::*;
-use crate::consensus::Group;
-use crate::dispatch::{self, TaskReport};
-use crate::fixture::{Bench, network_spec, on_network, service_spec};
-use crate::level::Level;
-use crate::network::{Family, Protocol};
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::{self, TaskReport};
+use crate::networking::network::{Family, Protocol};
+use crate::objects::NodeSpec;
 use crate::objects::node::{Availability, NodeState, Role, TakenPort};
 use crate::objects::service::{PortConfig, PublishMode};
 use crate::objects::task::{ContainerStatus, TaskStatus};
-use crate::objects::{Cluster, NodeSpec};
 use crate::store::Tx;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::{Bench, network_spec, on_network, service_spec};
 
 mod containers;
 mod deployments;
@@ -35,7 +34,7 @@ fn group(ids: &[u64]) -> Group {
     }
 }
 
-fn report(bench: &Bench, service: &crate::ids::ServiceId, state: TaskState) -> TaskReport {
+fn report(bench: &Bench, service: &crate::base::ids::ServiceId, state: TaskState) -> TaskReport {
     let task = bench.wanted(service)[0].clone();
     TaskReport {
         id: task.id.clone(),
@@ -52,7 +51,7 @@ fn cluster_is_created_once_with_its_ingress_network() {
     let ingress = bench.state.network_by_name("ingress").unwrap();
     assert!(ingress.spec.ingress);
     assert_eq!(ingress.subnets[0].range.to_string(), "10.255.0.0/16");
-    let again = crate::fixture::init(bench.node(0), &["10.0.0.0/8"]);
+    let again = crate::testing::fixture::init(bench.node(0), &["10.0.0.0/8"]);
     assert!(bench.write(|tx| init_cluster(tx, again)).is_err());
 }
 
@@ -113,16 +112,6 @@ fn update_with_an_outdated_version_is_refused() {
 #[test]
 fn changes_by_the_cluster_itself_do_not_invalidate_a_users_update() {
     let mut bench = Bench::with_nodes(1);
-    let raised = |tx: &mut Tx<'_>| {
-        let cluster = tx.cluster().map(|cluster| Cluster::clone(cluster));
-        let level = Level::CURRENT;
-        tx.put(Cluster {
-            level,
-            ..cluster.unwrap()
-        });
-        Ok(())
-    };
-    bench.write(raised).unwrap();
     let node = bench.node(0);
     let read = bench.state.node(&node).unwrap().clone();
     bench.set_node(0, NodeState::Down);
@@ -192,7 +181,7 @@ fn task_reports_that_are_outdated_or_of_another_node_are_ignored() {
     let foreign = bench.node(usize::from(own == bench.node(0)));
     let before = bench.state.clone();
     let mut unknown = report(&bench, &id, TaskState::Failed);
-    unknown.id = crate::ids::TaskId::from_random(1);
+    unknown.id = crate::base::ids::TaskId::from_random(1);
     for (node, report) in [
         (&own, report(&bench, &id, TaskState::Preparing)),
         (&own, report(&bench, &id, TaskState::Running)),
@@ -372,7 +361,9 @@ fn node_is_assigned_its_tasks_until_they_have_ended() {
     let emptied = dispatch::assignment(&bench.state, &bench.node(0)).unwrap();
     assert_eq!(emptied.tasks.len(), 0);
     assert!(!emptied.same_content(&assigned));
-    assert!(dispatch::assignment(&bench.state, &crate::ids::NodeId::from_random(99)).is_none());
+    assert!(
+        dispatch::assignment(&bench.state, &crate::base::ids::NodeId::from_random(99)).is_none()
+    );
 }
 
 #[test]

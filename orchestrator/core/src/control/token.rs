@@ -8,12 +8,12 @@ use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::ControlError;
-use crate::ids::TokenId;
+use crate::base::ids::TokenId;
+use crate::base::time::Timestamp;
 use crate::objects::net::Protocol;
 use crate::objects::token::{Grants, RemoteApi, Rights, Role, pattern_prefix};
 use crate::objects::{Cluster, Token};
 use crate::store::{ObjectKey, State, Tx};
-use crate::time::Timestamp;
 use crate::validate::is_dns_name;
 
 /// Tokens that a cluster can have.
@@ -29,9 +29,9 @@ const USE_PRECISION: Duration = Duration::from_secs(300);
 pub enum TokenCommand {
     /// Stores a token. The manager that was asked has made its secret, and keeps no copy.
     Create(Box<Token>),
-    /// Changes a token, which keeps its secret and its certificate. Level 5.
+    /// Changes a token, which keeps its secret and its certificate.
     Update(Box<TokenUpdate>),
-    /// Gives a token another client certificate, which revokes its previous one. Level 6.
+    /// Gives a token another client certificate, which revokes its previous one.
     SetCertificate {
         /// The token.
         id: TokenId,

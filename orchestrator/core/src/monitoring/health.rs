@@ -4,11 +4,11 @@ mod need;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::time::Timestamp;
 use crate::objects::service::ServiceMode;
 use crate::objects::{Cause, Check, Service, SlotId, Task};
 use crate::store::State;
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{DesiredState, TaskState};
 pub(crate) use need::need;
 
 const LOST_HOST: &str = "the host of a task does not answer";

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::base::time::Timestamp;
 use crate::objects::ban::Until;
 use crate::store::{ObjectKey, Tx};
-use crate::time::Timestamp;
 
 /// Deletes the bans that expired at least one `period` before the last multiple of it, so that many
 /// bans need few passes. Returns when the next ones are due.

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::base::time::Timestamp;
 use crate::objects::encryption::Stage;
-use crate::time::Timestamp;
 
 /// A clock that was set back by at most this time catches up before a host counts as unreached.
 const SMALL_STEP: Duration = Duration::from_secs(5);

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
+use crate::base::planted::{self, Fault};
 use crate::objects::{Service, Task};
-use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 
 /// The task that gets the service's clients; `None` if no task claims them, or if all share them.

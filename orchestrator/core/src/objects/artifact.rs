@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Meta;
 use super::task::ContainerSpec;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 
-/// A pushed image, or an archive of files. Level 4.
+/// A pushed image, or an archive of files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Artifact {
     /// The digest of its first blob.

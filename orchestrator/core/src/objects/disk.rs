@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::lineage::Lineage;
-use crate::ids::CopyId;
-use crate::time::Timestamp;
+use crate::base::ids::CopyId;
+use crate::base::time::Timestamp;
 
 /// The volumes of a node that have a marker, by name.
 pub type DiskVolumes = BTreeMap<String, DiskVolume>;
@@ -31,7 +31,7 @@ pub struct DiskCopy {
     pub is_in_place: bool,
     /// Whether it has no files.
     pub is_empty: bool,
-    /// `None` for a staged copy, and for one of 0.4.0.
+    /// `None` for a staged copy, and for one whose node has stored none.
     pub lineage: Option<Lineage>,
     /// When a move left it, or else when it was last written. `None` while tasks use it.
     pub as_of: Option<Timestamp>,
@@ -44,7 +44,7 @@ pub enum DiskState {
     Active,
     /// The final pass of a move has begun, and its node has not learned the outcome.
     Released {
-        /// The move, and the ID of its copy. `None` for a move of 0.4.0.
+        /// The move, and the ID of its copy, if the node has stored that.
         operation: Option<CopyId>,
         /// The record's count of aborts at that time.
         aborts: u64,
@@ -63,7 +63,7 @@ pub enum DiskState {
 /// What a staged copy was made from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StagingSource {
-    /// Version 0.4.0 did not say.
+    /// Its node has not stored that.
     #[default]
     Unknown,
     /// Another copy, by a move or for a backup.

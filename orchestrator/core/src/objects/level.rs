@@ -4,26 +4,21 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What an orchd understands: everything of this level and of those below.
+/// What an orchd understands: everything of this level and of those below. It is also the number of
+/// the format that this orchd stores. Version 0.N has level N.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
 impl Level {
-    /// The level of the first release, and of nodes and data that name none.
-    pub const FIRST: Self = Self(1);
-    /// The level of version 0.4.0.
-    pub const FOURTH: Self = Self(4);
-    /// The level of version 0.5.0.
-    pub const FIFTH: Self = Self(5);
-    /// The level of version 0.6.0.
-    pub const SIXTH: Self = Self(6);
     /// The level of this orchd.
-    pub const CURRENT: Self = Self::SIXTH;
+    pub const CURRENT: Self = Self(7);
+    /// The oldest level that works in one cluster with this orchd.
+    pub const PREVIOUS: Self = Self(6);
 }
 
 impl Default for Level {
     fn default() -> Self {
-        Self::FIRST
+        Self::CURRENT
     }
 }
 

@@ -5,18 +5,18 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId};
-use crate::time::Timestamp;
+use crate::base::ids::{ClusterId, CopyId};
+use crate::base::time::Timestamp;
 
 /// A copy that is older than this many others counts as unrelated, so a user has to choose.
-pub(super) const MAX_PREDECESSORS: usize = 32;
+pub(crate) const MAX_PREDECESSORS: usize = 32;
 
 /// The lineage of one copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
     /// The history that its data belongs to.
     pub timeline: Timeline,
-    /// Rises whenever the cluster chooses this copy. Copies of 0.4.0 count as generation 0.
+    /// Rises whenever the cluster chooses this copy. A copy without a lineage counts as 0.
     pub generation: u64,
     /// The copies that it has superseded, the latest first.
     pub predecessors: Vec<Predecessor>,

@@ -71,7 +71,7 @@ pub use options::node::NodeOptions;
 pub use options::service::ServiceOptions;
 pub use orch_common::{Cause, Check, Problem};
 pub use receiver::Receiver;
-pub use replacement::{Reason, Replacement, Takeover};
+pub use replacement::{Reason, Replacement};
 pub use repository::Repository;
 pub use service::{Service, ServiceSpec};
 pub use sidecar::Joined;
@@ -84,7 +84,7 @@ pub use token::Token;
 pub use trial::Trial;
 pub use volume::Volume;
 
-use crate::time::Timestamp;
+use crate::base::time::Timestamp;
 
 /// User labels, sorted so that equal sets have equal bytes.
 pub type Labels = BTreeMap<String, String>;
@@ -96,7 +96,7 @@ pub struct Meta {
     /// (`Version.Index`). Set by the store on apply.
     pub version: u64,
     /// Raft index of the entry that last changed what the user sets. `None` in objects that users
-    /// cannot change, and in those that were written below level 2. Set by the store on apply.
+    /// cannot change, and where it is unknown. Set by the store on apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_version: Option<u64>,
     /// When the object was created.

@@ -100,7 +100,7 @@ pub enum Frontend {
         address: IpAddr,
     },
     /// A TCP port of the HTTP proxy's gateway. It works like a published port that only the
-    /// proxy's network can reach. Level 5.
+    /// proxy's network can reach.
     Route {
         /// The proxy's network.
         vni: Vni,

@@ -12,7 +12,7 @@ use croner::{Cron, Weekday};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 
-use crate::time::{self, Timestamp};
+use crate::base::time::Timestamp;
 
 /// Longest expression, in bytes. One that lists every second and minute is half as long.
 const LONGEST: usize = 1000;
@@ -43,8 +43,6 @@ pub struct Timetable {
     rule: Rule,
     /// The zone that the expression itself names.
     zone: Option<Zone>,
-    /// Whether it has syntax that managers below level 4 refuse.
-    pub(crate) needs_level_4: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -70,21 +68,18 @@ impl Timetable {
         let named = text
             .strip_prefix("CRON_TZ=")
             .or_else(|| text.strip_prefix("TZ="));
-        let (zone, text, mut needs_level_4) = match named.and_then(|rest| rest.split_once(' ')) {
+        let (zone, text) = match named.and_then(|rest| rest.split_once(' ')) {
             // Go's names for the default zone and for UTC.
-            Some(("Local", rest)) => (None, rest.trim(), true),
-            Some(("", rest)) => (Some(Zone::default()), rest.trim(), true),
-            Some((zone, rest)) => (Some(Zone::parse(zone)?), rest.trim(), false),
-            None => (None, text, false),
+            Some(("Local", rest)) => (None, rest.trim()),
+            Some(("", rest)) => (Some(Zone::default()), rest.trim()),
+            Some((zone, rest)) => (Some(Zone::parse(zone)?), rest.trim()),
+            None => (None, text),
         };
         let rule = if let Some(span) = text.strip_prefix("@every ").map(str::trim) {
             let interval = orch_units::parse_duration(span).filter(|span| !span.is_zero());
             let interval = interval.ok_or(RIGHT)?;
-            let is_basic = time::is_basic_duration(span) && interval.as_secs() > 0;
-            needs_level_4 |= !is_basic;
             // swarm-cronjob rounds down to seconds, but not to zero.
-            let rounded = Duration::from_secs(interval.as_secs().max(1));
-            Rule::Every(if is_basic { interval } else { rounded })
+            Rule::Every(Duration::from_secs(interval.as_secs().max(1)))
         } else {
             // `0/10` is not standard, but swarm-cronjob accepts it.
             let parser = CronParser::builder()
@@ -94,7 +89,6 @@ impl Timetable {
             let text = if text == "@midnight" { "@daily" } else { text };
             let invalid = || range_error(text).unwrap_or(RIGHT);
             let normalized = dialect::normalize(text).ok_or_else(invalid)?;
-            needs_level_4 |= normalized != text && parser.parse(text).is_err();
             let cron = Box::new(parser.parse(&normalized).map_err(|_| invalid())?);
             if !has_a_day(&cron) {
                 return Err("a valid schedule: that day does not exist in that month");
@@ -106,11 +100,7 @@ impl Timetable {
                 false => Rule::Fixed(cron),
             }
         };
-        Ok(Self {
-            rule,
-            zone,
-            needs_level_4,
-        })
+        Ok(Self { rule, zone })
     }
 
     /// The first time after `moment`; `None` if there is none.

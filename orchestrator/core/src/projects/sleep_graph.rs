@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_stack::graph::{Condition, Dependency, Graph};
+use orch_project::graph::{Condition, Dependency, Graph};
 
 use crate::objects::{Service, Task};
 use crate::store::State;

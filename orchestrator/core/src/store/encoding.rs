@@ -1,17 +1,21 @@
-//! Encodes log entries and snapshots, with the level that is needed to read them.
+//! Encodes log entries, snapshots and backups, and decodes those of every level.
 //!
-//! At the first level they are only MessagePack, as the first release wrote them. At higher levels,
-//! a mark and the level come first, so that an older manager stops instead of dropping what it does
-//! not know.
+//! A mark and the level of the format come first, so that an older manager stops instead of
+//! dropping what it does not know. Content of an older level is [migrated](super::migrate) while it
+//! is read.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::kinds::{Object, State};
+use super::kinds::State;
+use super::migrate::{self, Content};
 use super::state::Change;
-use crate::codec;
+use crate::base::codec;
+use crate::base::time::Timestamp;
 use crate::objects::Level;
-use crate::time::Timestamp;
 
 /// The byte that MessagePack never uses.
 const MARK: u8 = 0xc1;
@@ -36,23 +40,30 @@ pub struct DatedState {
     pub state: State,
 }
 
-/// An entry with changes to `state`. An entry that raises the level needs the new level.
+impl DatedState {
+    /// The content of a backup file of the current level.
+    #[inline(never)]
+    pub fn encode(&self) -> Result<Vec<u8>, rmp_serde::encode::Error> {
+        codec::append(Vec::new(), self)
+    }
+
+    /// Reads the content of a backup file, whose header has its `format`.
+    #[inline(never)]
+    pub fn decode(bytes: &[u8], format: Level) -> Result<Self, DecodeError> {
+        decode(bytes, format, Content::Backup)
+    }
+}
+
+/// An entry with these changes.
 #[inline(never)]
-pub fn encode_entry(
-    state: &State,
-    changes: &[Change],
-) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    let raised = changes.iter().filter_map(|change| match change {
-        Change::Put(Object::Cluster(cluster)) => Some(cluster.level),
-        Change::Put(_) | Change::Remove(_) => None,
-    });
-    encode(raised.fold(state.level(), Level::max), changes)
+pub fn encode_entry(changes: &[Change]) -> Result<Vec<u8>, rmp_serde::encode::Error> {
+    codec::append(header(Level::CURRENT), changes)
 }
 
 /// A snapshot of `state`.
 #[inline(never)]
 pub fn encode_state(state: &State) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    encode(state.level(), state)
+    codec::append(header(Level::CURRENT), state)
 }
 
 /// The bytes that `content` takes in an entry or a snapshot.
@@ -67,88 +78,82 @@ pub fn entry_size(changes: &[Change]) -> usize {
     size(changes)
 }
 
-fn encode<T: Serialize + ?Sized>(
-    level: Level,
-    content: &T,
-) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    let mut bytes = Vec::new();
-    if level > Level::FIRST {
-        bytes.push(MARK);
-        bytes.extend(level.0.to_be_bytes());
-    }
-    codec::append(bytes, content)
+/// What an entry or a snapshot of this level begins with.
+pub fn header(format: Level) -> Vec<u8> {
+    [&[MARK][..], &format.0.to_be_bytes()].concat()
 }
 
-/// The changes of an entry, for an orchd of the level `own`.
+/// The level of an entry or a snapshot, and its content.
+pub fn split_header(bytes: &[u8]) -> Result<(Level, &[u8]), DecodeError> {
+    let Some(rest) = bytes.strip_prefix(&[MARK]) else {
+        // The first release wrote no header.
+        return Ok((Level(1), bytes));
+    };
+    let (level, content) = rest
+        .split_first_chunk()
+        .ok_or_else(|| DecodeError::Damaged("its feature level is missing".to_owned()))?;
+    Ok((Level(u32::from_be_bytes(*level)), content))
+}
+
+/// The changes of an entry.
 #[inline(never)]
-pub fn decode_entry(bytes: &[u8], own: Level) -> Result<Vec<Change>, DecodeError> {
-    decode(bytes, own)
+pub fn decode_entry(bytes: &[u8]) -> Result<Vec<Change>, DecodeError> {
+    let (format, bytes) = split_header(bytes)?;
+    decode(bytes, format, Content::Entry)
 }
 
-/// The state of a snapshot, for an orchd of the level `own`.
+/// The state of a snapshot.
 #[inline(never)]
-pub fn decode_state(bytes: &[u8], own: Level) -> Result<State, DecodeError> {
-    decode(bytes, own)
+pub fn decode_state(bytes: &[u8]) -> Result<State, DecodeError> {
+    let (format, bytes) = split_header(bytes)?;
+    decode(bytes, format, Content::Snapshot)
 }
 
-/// An entry or a snapshot as any type. The calling crate compiles the decoder, so the daemon uses
-/// [`decode_entry`] and [`decode_state`].
-pub fn decode<T: DeserializeOwned>(bytes: &[u8], own: Level) -> Result<T, DecodeError> {
-    let content = match bytes.strip_prefix(&[MARK]) {
-        None => bytes,
-        Some(rest) => {
-            let (level, content) = rest
-                .split_first_chunk()
-                .ok_or_else(|| DecodeError::Damaged("its feature level is missing".to_owned()))?;
-            let level = Level(u32::from_be_bytes(*level));
-            if level > own {
-                return Err(DecodeError::Newer(level));
-            }
-            content
+fn decode<T: DeserializeOwned>(
+    bytes: &[u8],
+    format: Level,
+    content: Content,
+) -> Result<T, DecodeError> {
+    let bytes = match format.cmp(&Level::CURRENT) {
+        Ordering::Greater => return Err(DecodeError::Newer(format)),
+        Ordering::Equal => Cow::Borrowed(bytes),
+        Ordering::Less => {
+            Cow::Owned(migrate::run(bytes, format, content).map_err(DecodeError::Damaged)?)
         }
     };
-    rmp_serde::from_slice(content).map_err(|e| DecodeError::Damaged(e.to_string()))
+    rmp_serde::from_slice(&bytes).map_err(|e| DecodeError::Damaged(e.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Bench;
-    use crate::objects::Cluster;
-
-    fn raise(state: &State, level: Level) -> Vec<Change> {
-        let mut cluster = Cluster::clone(state.cluster().unwrap());
-        cluster.level = level;
-        vec![Change::Put(cluster.into())]
-    }
+    use crate::testing::fixture::Bench;
 
     #[test]
-    fn state_of_the_first_level_is_encoded_as_by_the_first_release() {
-        let state = Bench::with_nodes(1).state;
-        let plain = rmp_serde::to_vec_named(&state).unwrap();
-        assert_eq!(encode_state(&state).unwrap(), plain);
-        assert_eq!(size(&state), plain.len());
-        assert_eq!(decode(&plain, Level::FIRST), Ok(state));
-    }
-
-    #[test]
-    fn older_manager_cannot_read_a_newer_entry_but_learns_the_level_that_is_needed() {
-        let mut state = Bench::with_nodes(1).state;
-        let changes = raise(&state, Level(2));
-        let entry = encode_entry(&state, &changes).unwrap();
-        let newer = Err(DecodeError::Newer(Level(2)));
-        assert_eq!(decode::<Vec<Change>>(&entry, Level(1)), newer);
-        assert_eq!(decode(&entry, Level(2)), Ok(changes.clone()));
-        let first_release = rmp_serde::from_slice::<Vec<Change>>(&entry);
-        assert!(first_release.is_err(), "it must not pass for another entry");
-        state.apply(state.version() + 1, changes).unwrap();
-        let later = encode_entry(&state, &[]).unwrap();
-        assert_eq!(decode::<Vec<Change>>(&later, Level(1)), newer);
+    fn everything_is_written_in_the_current_format_also_during_an_upgrade() {
+        let state = Bench::with_levels(&[7, 6]).state;
+        assert_eq!(state.level(), Level::PREVIOUS);
         let snapshot = encode_state(&state).unwrap();
-        assert_eq!(
-            decode::<State>(&snapshot, Level(1)),
-            Err(DecodeError::Newer(Level(2)))
-        );
-        assert_eq!(decode(&snapshot, Level(3)), Ok(state));
+        for bytes in [&snapshot, &encode_entry(&[]).unwrap()] {
+            assert_eq!(split_header(bytes).unwrap().0, Level::CURRENT);
+        }
+        assert_eq!(decode_state(&snapshot), Ok(state));
+    }
+
+    #[test]
+    fn newer_entry_is_not_read_and_names_the_level_that_it_needs() {
+        let newer = Level(Level::CURRENT.0 + 1);
+        let entry = codec::append(header(newer), &[(); 0][..]).unwrap();
+        assert_eq!(decode_entry(&entry), Err(DecodeError::Newer(newer)));
+    }
+
+    #[test]
+    fn damaged_entry_of_any_level_is_an_error() {
+        for level in [Level(1), Level::PREVIOUS, Level::CURRENT] {
+            for content in [&[0x91][..], &[0x91, 0x01], &[0xa1, b'x']] {
+                let decoded = decode_entry(&[&header(level), content].concat());
+                assert!(matches!(decoded, Err(DecodeError::Damaged(_))));
+            }
+        }
     }
 }

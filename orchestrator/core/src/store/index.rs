@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::base::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::base::planted::{self, Fault};
 use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
 use crate::objects::repository::Location;
@@ -15,8 +16,7 @@ use crate::objects::{
     Artifact, ClaimKey, FileKind, Network, Operation, Service, SlotId, StoredFile, Task, Volume,
     VolumeClaim,
 };
-use crate::planted::{self, Fault};
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
 
 /// How many objects have an address.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

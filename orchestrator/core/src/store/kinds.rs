@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::index::Index;
 use super::tables::{Changed, changed, stored_kinds};
-use crate::ids::{
+use crate::base::ids::{
     ClusterId, CopyId, FileId, NetworkId, NodeId, PlanId, ServiceId, TaskId, TokenId,
 };
 use crate::objects::artifact::Digest;

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 
 use super::index::{self, Load, TakenAddresses};
 use super::kinds::State;
-use crate::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::base::ids::{CopyId, FileId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::artifact::Digest;
 use crate::objects::net::{Gateway, Protocol};
 use crate::objects::repository::Location;

@@ -28,9 +28,9 @@ pub fn merged(changes: &[Change]) -> Vec<Change> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Bench;
     use crate::objects::Node;
     use crate::store::ObjectKey;
+    use crate::testing::fixture::Bench;
 
     #[test]
     fn merged_entry_has_the_last_version_of_each_object_before_and_after_its_removal() {

@@ -10,6 +10,7 @@ mod index;
 mod kinds;
 mod lookups;
 mod merge;
+mod migrate;
 mod sidecar_lookups;
 mod stack_lookups;
 mod state;
@@ -19,8 +20,8 @@ pub mod usage;
 
 pub(crate) use encoding::size;
 pub use encoding::{
-    DatedState, DecodeError, decode, decode_entry, decode_state, encode_entry, encode_state,
-    entry_size,
+    DatedState, DecodeError, decode_entry, decode_state, encode_entry, encode_state, entry_size,
+    header, split_header,
 };
 pub use index::{Holders, Load, TakenAddresses};
 pub use kinds::{Object, ObjectKey, State};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::index;
 use super::kinds::State;
-use crate::ids::{ServiceId, TaskId};
+use crate::base::ids::{ServiceId, TaskId};
 use crate::objects::service::ServiceMode;
 use crate::objects::token::stack_of;
 use crate::objects::{Service, ServiceSpec, Task};

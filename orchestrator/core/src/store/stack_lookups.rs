@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use orch_stack::history::Outcome;
-use orch_stack::record::Member;
+use orch_project::history::Outcome;
+use orch_project::record::Member;
 
 use super::index;
 use super::kinds::State;
-use crate::ids::{FileId, NetworkId, ServiceId};
+use crate::base::ids::{FileId, NetworkId, ServiceId};
 use crate::objects::backups::{DeploymentStamp, ProjectStamp};
 use crate::objects::token::stack_of;
 use crate::objects::{

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::kinds::{Object, ObjectKey, State};
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
 use crate::objects::Level;
 use crate::objects::token::RemoteApi;
 
@@ -54,10 +54,10 @@ impl State {
         self.version
     }
 
-    /// The level that every node has reached.
+    /// The level that every node had reached, apart from those that were down.
     pub fn level(&self) -> Level {
         let cluster = self.cluster.as_ref();
-        cluster.map_or(Level::FIRST, |cluster| cluster.level)
+        cluster.map_or(Level::CURRENT, |cluster| cluster.level)
     }
 
     /// Whether the cluster is a copy from `swarm restore --rehearsal`.
@@ -118,10 +118,6 @@ impl State {
     /// The index of the entry that last changed what the user sets in an object, if entry `index`
     /// writes `object` now.
     fn settings_version(&self, object: &Object, index: u64) -> Option<u64> {
-        // Below level 2 there may be managers that do not store it, and copies must be the same.
-        if self.level() < Level(2) {
-            return None;
-        }
         let unchanged = self.with_same_settings(object)?;
         Some(unchanged.map_or(index, |old| old.settings_version.unwrap_or(old.version)))
     }

@@ -7,10 +7,10 @@ use rand::{RngCore, SeedableRng};
 
 use super::kinds::{Object, ObjectKey, State};
 use super::state::Change;
-use crate::ids::ServiceId;
-use crate::objects::{Level, ServiceStats};
+use crate::base::ids::ServiceId;
+use crate::base::time::Timestamp;
+use crate::objects::ServiceStats;
 use crate::store::usage::Usage;
-use crate::time::Timestamp;
 
 /// Randomness as an input: the same seed gives the same ids and choices.
 #[derive(Debug, Clone)]
@@ -75,9 +75,9 @@ impl<'a> Tx<'a> {
         usage
     }
 
-    /// Changes the statistics of a service, unless an older manager could not read them.
+    /// Changes the statistics of a service.
     pub(crate) fn update_stats(&mut self, id: &ServiceId, change: impl FnOnce(&mut ServiceStats)) {
-        if self.level() < Level::FOURTH || self.service(id).is_none() {
+        if self.service(id).is_none() {
             return;
         }
         let known = self.stats_of(id).map(|stats| ServiceStats::clone(stats));

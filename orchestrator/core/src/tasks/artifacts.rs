@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 use crate::objects::artifact::{CopyState, Digest, Inventory, Redundancy, Standing};
 use crate::objects::node::{Availability, Role};
-use crate::objects::{Artifact, Level, Node, Task};
+use crate::objects::{Artifact, Node, Task};
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// The number of nodes that keep each artifact.
 pub const COPIES: usize = 2;
@@ -63,9 +63,7 @@ pub fn peers_with_image(state: &State, task: &Task) -> Vec<NodeId> {
         .collect();
     let workers = workers.into_iter().filter_map(|id| state.node(id));
     let all = managers.chain(workers.filter(|node| node.serves_as() == Role::Worker));
-    let usable = all.filter(|node| {
-        node.may_serve() && node.level() >= Level::FOURTH && Some(&node.id) != task.node.as_ref()
-    });
+    let usable = all.filter(|node| node.may_serve() && Some(&node.id) != task.node.as_ref());
     usable.map(|node| node.id.clone()).collect()
 }
 
@@ -225,7 +223,7 @@ fn holders(state: &State, artifact: &Artifact) -> BTreeMap<NodeId, CopyState> {
     let is_stored = |node: &Node| copy(node) == Some(&CopyState::Stored);
     let is_usable = |node: &Node| {
         !node.is_lost()
-            && node.level() >= Level::FOURTH
+            && node.description.is_some()
             && !matches!(copy(node), Some(CopyState::Failed(_)))
     };
     let mut candidates: Vec<&Arc<Node>> = state.nodes().filter(|node| is_usable(node)).collect();

@@ -1,8 +1,8 @@
 //! Checks that the objects which a service names exist.
 
-use crate::allocate::fixed;
+use crate::base::refusal::ControlError;
+use crate::networking::allocate::fixed;
 use crate::objects::ServiceSpec;
-use crate::refusal::ControlError;
 use crate::store::State;
 
 /// Fails unless every network of the spec exists and services may use it.

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_stack::graph::Condition;
+use orch_project::graph::Condition;
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 use crate::objects::options::hooks::Phase;
 use crate::objects::task::container_name;
 use crate::objects::{Cause, Joined, Service, Task, TaskSpec};
 use crate::store::State;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// Sorts each sidecar after its owners, which have fewer owners themselves.
 pub(crate) fn rank(state: &State, service: &Service) -> usize {

@@ -10,22 +10,24 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::Clockwork;
-use crate::consensus::Group;
+use crate::base::alarm::Clockwork;
+use crate::base::ids::{ClusterId, NetworkId, NodeId, ServiceId, TaskId};
+use crate::base::time::Timestamp;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::TaskReport;
+use crate::cluster::reconcile::{self, Reconciler};
 use crate::control::{self, ControlError, InitCluster};
-use crate::dispatch::TaskReport;
-use crate::ids::{ClusterId, NetworkId, NodeId, ServiceId, TaskId};
 use crate::objects::cluster::{JoinTokens, RootCa};
 use crate::objects::network::IpamConfig;
 use crate::objects::node::{Availability, NodeDescription, NodeState, Role};
 use crate::objects::service::{EndpointSpec, ServiceMode};
 use crate::objects::task::{ContainerSpec, NetworkAttachmentConfig, TaskSpec, TaskStatus};
-use crate::objects::{ClusterSpec, Level, NetworkSpec, NodeSpec, Service, ServiceSpec, Task};
-use crate::reconcile::{self, Reconciler};
+use crate::objects::{
+    Cluster, ClusterSpec, Level, NetworkSpec, NodeSpec, Service, ServiceSpec, Task,
+};
 use crate::store::usage::{Reports, Usage};
 use crate::store::{Change, Entropy, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// The cluster under test.
 pub(crate) struct Bench {
@@ -80,18 +82,30 @@ impl Bench {
         bench
     }
 
-    /// Lets all nodes report today's orchd, so that the cluster has its level.
-    pub(crate) fn upgraded(mut self) -> Self {
-        for node in self.state.nodes().cloned().collect::<Vec<_>>() {
-            let report = NodeDescription {
-                level: Level::CURRENT,
-                ..node.description.clone().unwrap()
-            };
-            self.write(|tx| control::report_host(tx, &node.id, report))
-                .unwrap();
+    /// A cluster of the previous level, whose nodes have these levels.
+    pub(crate) fn with_levels(levels: &[u32]) -> Self {
+        let mut bench = Self::with_nodes(levels.len().try_into().unwrap());
+        for (index, level) in (0..).zip(levels) {
+            bench.connect(index, Level(*level)).unwrap();
         }
+        let mut cluster = Cluster::clone(bench.state.cluster().unwrap());
+        cluster.level = Level::PREVIOUS;
+        bench.apply(&[Change::Put(cluster.into())]);
+        bench.step();
+        bench
+    }
+
+    /// The node with this index opens a session, with an orchd of this level.
+    pub(crate) fn connect(&mut self, index: u8, level: Level) -> Result<(), ControlError> {
+        let id = self.node(index.into());
+        let description = NodeDescription {
+            orchd: format!("0.{level}.0"),
+            level,
+            ..description(index)
+        };
+        self.write(|tx| control::open_session(tx, &id, description, underlay(index)))?;
         self.step();
-        self
+        Ok(())
     }
 
     pub(crate) fn usage(&self) -> Usage {

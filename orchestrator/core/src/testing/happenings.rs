@@ -9,12 +9,10 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::{Finding, TaskReport};
 use crate::control::{self, AttachRequest, AttachmentNames};
-use crate::dispatch::{Finding, TaskReport};
-use crate::fixture::faults::with_volume;
-use crate::fixture::{Bench, dual_stack_spec, network_spec, on_network, service_spec};
-use crate::network::Family;
+use crate::networking::network::Family;
 use crate::objects::ServiceSpec;
 use crate::objects::net::Protocol;
 use crate::objects::node::{Availability, NodeDescription};
@@ -23,7 +21,9 @@ use crate::objects::service::{
     EndpointMode, PortConfig, PublishMode, ServiceMode, UpdateConfig, UpdateOrder,
 };
 use crate::objects::task::TaskStatus;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{Bench, dual_stack_spec, network_spec, on_network, service_spec};
 
 const NODES: u8 = 3;
 /// A network with enough addresses, which some services have besides a small one.
@@ -458,7 +458,7 @@ fn disturb(bench: &mut Bench, happening: &Happening) {
 }
 
 pub(crate) fn bench() -> Bench {
-    let mut bench = Bench::with_nodes(NODES).upgraded();
+    let mut bench = Bench::with_nodes(NODES);
     for (name, subnets) in SMALL {
         let mut spec = dual_stack_spec(name, subnets);
         spec.ipv6 = subnets.iter().any(|subnet| subnet.contains(':'));

@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use crate::fixture::Bench;
-use crate::happenings::{bench, happen, happening, storage};
-use crate::ids::{NetworkId, ServiceId};
-use crate::level::Level;
-use crate::network::Family;
+use crate::base::ids::{NetworkId, ServiceId};
+use crate::cluster::reconcile::{self, Reconciler};
+use crate::networking::network::Family;
 use crate::objects::Task;
-use crate::reconcile::{self, Reconciler};
 use crate::store::{self, Change, Entropy, Object, State};
-use crate::task_state::{Actor, TaskState, may_move};
+use crate::tasks::task_state::{Actor, TaskState, may_move};
+use crate::testing::fixture::Bench;
+use crate::testing::happenings::{bench, happen, happening, storage};
 
 /// Checks that every move of a task within a pass is one that managers may make.
 fn check_moves(before: &State, changes: &[Change]) {
@@ -48,7 +47,7 @@ fn check_merged(before: &State, changes: &[Change]) {
 /// Checks that the index has the same content as one that is made from the objects.
 fn check_index(state: &State) {
     let snapshot = store::encode_state(state).unwrap();
-    assert_eq!(store::decode(&snapshot, Level::CURRENT).as_ref(), Ok(state));
+    assert_eq!(store::decode_state(&snapshot).as_ref(), Ok(state));
 }
 
 fn check_addresses(state: &State) {
@@ -101,7 +100,7 @@ fn check_slots(bench: &Bench) {
         let first = slots.insert((service.id.clone(), task.slot()));
         let takes_over = state
             .tasks_of(Some(&service.id))
-            .any(|t| t.is_wanted() && t.slot() == task.slot() && t.takeover.is_some());
+            .any(|t| t.is_wanted() && t.slot() == task.slot() && t.takes_over);
         let start_first = service.spec.name.ends_with("true");
         // After a move that was given up, both tasks stay until one of them serves.
         let is_moved = service.balance.is_some() && {

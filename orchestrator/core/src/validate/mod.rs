@@ -17,7 +17,7 @@ pub use network::network_spec;
 pub(crate) use service::is_dns_name;
 pub use service::{schedule, service_spec, service_update};
 
-use crate::refusal::ControlError;
+use crate::base::refusal::ControlError;
 
 /// The result of a check of user input.
 type Verdict = Result<(), ControlError>;

@@ -6,11 +6,11 @@ use ipnet::IpNet;
 use orch_common::labels::address::RESERVED;
 
 use super::{Verdict, invalid};
+use crate::base::refusal::ControlError;
 use crate::objects::NetworkSpec;
 use crate::objects::net;
 use crate::objects::network::IpamConfig;
 use crate::objects::options::policy;
-use crate::refusal::ControlError;
 
 /// A longer prefix leaves no address beside the gateway.
 const MAX_PREFIX: u8 = 30;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Verdict, container, invalid, namespaces, unimplemented};
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
 use crate::objects::options::container::NO_NETWORK;
 use crate::objects::options::cron::{self};
 use crate::objects::options::files::FilesMode;
@@ -21,8 +21,9 @@ use crate::objects::{ServiceSpec, TaskSpec};
 const MAX_NAME_LEN: usize = 63;
 /// More tasks than this would not find addresses in any network.
 const MAX_REPLICAS: u64 = 65_536;
-/// No host has tables for more. A new service can have fewer: [`crate::allocate::check_ports`]. But
-/// one that already has more than that must stay changeable.
+/// No host has tables for more. A new service can have fewer:
+/// [`crate::networking::allocate::check_ports`]. But one that already has more than that must stay
+/// changeable.
 const MAX_PORTS: usize = 4_096;
 const MIN_NANO_CPUS: u64 = 1_000_000;
 const MIN_MEMORY_BYTES: u64 = 4 << 20;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::fixture::{dual_stack_spec, network_spec, service_spec};
-use crate::ids::NetworkId;
-use crate::network::Protocol;
+use crate::base::ids::NetworkId;
+use crate::networking::network::Protocol;
 use crate::objects::mount::{Mount, MountSource, Submounts};
 use crate::objects::service::{EndpointMode, PortConfig, PublishMode, ServiceMode, UpdateConfig};
 use crate::objects::task::{LogDriver, NetworkAttachmentConfig};
 use crate::objects::{ClusterSpec, ServiceSpec};
+use crate::testing::fixture::{dual_stack_spec, network_spec, service_spec};
 
 fn port(target: u16, published: Option<u16>, protocol: Protocol) -> PortConfig {
     PortConfig {

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::LeaseId;
+use crate::base::ids::LeaseId;
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::lease::Lease;
 use crate::objects::net::Vni;
 use crate::objects::operation::VolumeReport;
 use crate::objects::{SlotId, Task, Volume};
-use crate::planted::{self, Fault};
-use crate::time::Timestamp;
 
 /// A node gives up one part in this many of a lease, in case its clock is slower than the leader's.
 const DRIFT: u32 = 10;

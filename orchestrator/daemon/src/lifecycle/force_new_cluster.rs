@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use orch_core::base::ids::NodeId;
 use orch_core::control;
-use orch_core::ids::NodeId;
 use orch_core::store::{Entropy, Tx};
 use orchd_cluster::{manager, raft};
 use orchd_trust::seal::Seal;

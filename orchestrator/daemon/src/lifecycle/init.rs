@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use ipnet::IpNet;
+use orch_core::base::ids::{ClusterId, NodeId};
 use orch_core::control::{self, InitCluster};
-use orch_core::ids::{ClusterId, NodeId};
 use orch_core::objects::node::Role;
 use orchd_cluster::raft::Raft;
 use orchd_trust::pki::ca::{self, CertificateAuthority};

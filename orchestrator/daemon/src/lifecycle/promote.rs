@@ -1,6 +1,6 @@
 //! A node becomes a manager, or a worker again.
 
-use orch_core::dispatch::Assignment;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::node::Role;
 
 use super::super::Membership;

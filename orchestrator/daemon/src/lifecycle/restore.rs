@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::SystemTime;
 
+use orch_core::base::ids::NodeId;
 use orch_core::control::{self, Successor};
-use orch_core::ids::NodeId;
 use orch_core::objects::Cluster;
 use orch_core::objects::node::Role;
 use orch_core::store::{Entropy, State, Tx};

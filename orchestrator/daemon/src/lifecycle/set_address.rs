@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use orch_core::dispatch::Assignment;
+use orch_core::cluster::dispatch::Assignment;
 use orch_dataplane::{Changes, host_addresses};
 use orchd_link::standing;
 use orchd_node::agent;

@@ -52,22 +52,18 @@ fn foreign_address_is_taken_for_that_of_a_nat_only_if_that_is_plausible() {
 }
 
 #[test]
-fn join_behind_nat_needs_the_level_and_a_confirmed_address_that_no_node_has() {
-    let join = |source, level| check_join(behind_nat(), Some(&source), Some(level));
-    join(source(PUBLIC, None), Level::SIXTH).unwrap();
-    assert_refused(join(source(PUBLIC, None), Level::FIFTH), "0.6.0");
-    assert_refused(join(source(OTHER, None), Level::SIXTH), OTHER);
-    assert_refused(join(source(PUBLIC, Some("n2")), Level::SIXTH), "node n2");
-    assert_refused(check_join(behind_nat(), None, None), "0.6.0");
-    check_join(ip(PRIVATE).into(), None, None).unwrap();
+fn join_behind_nat_needs_a_confirmed_address_that_no_node_has() {
+    let join = |source| check_join(behind_nat(), Some(&source));
+    join(source(PUBLIC, None)).unwrap();
+    assert_refused(join(source(OTHER, None)), OTHER);
+    assert_refused(join(source(PUBLIC, Some("n2"))), "node n2");
+    check_join(ip(PRIVATE).into(), None).unwrap();
 }
 
 #[test]
-fn member_moves_behind_nat_only_with_the_level_and_to_a_free_address() {
+fn member_moves_behind_nat_only_to_a_free_address() {
     let mut assignment = Assignment::default();
     let from = |current, assignment: &Assignment| check_move(ip(current), behind_nat(), assignment);
-    assert_refused(from(PRIVATE, &assignment), "0.6.0");
-    assignment.level = Some(Level::SIXTH);
     from(PRIVATE, &assignment).unwrap();
     Arc::make_mut(&mut assignment.network)
         .peers

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use orch_core::network::OverlayNetwork;
+use orch_core::networking::network::OverlayNetwork;
 use orch_ebpf_common::Address;
 
 use super::HOST_LINK;

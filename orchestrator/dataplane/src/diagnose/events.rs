@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use aya::maps::{Map, MapData, RingBuf};
-use orch_core::network;
+use orch_core::networking::network;
 use orch_ebpf_common::{Address, Decision, DropReason, FlowEvent as RawEvent};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;

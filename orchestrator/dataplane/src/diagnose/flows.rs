@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aya::maps::{HashMap, MapData};
-use orch_core::network;
+use orch_core::networking::network;
 use orch_ebpf_common::{Be16, Delivery, Flow, FlowKey, Origin, Phase, Vni};
 use tokio::sync::watch;
 

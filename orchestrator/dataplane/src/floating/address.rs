@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use orch_core::network::{Announce, Floating};
+use orch_core::networking::network::{Announce, Floating};
 use orch_core::objects::floating::{AddressReport, Claim, Obstacle};
 use orch_ebpf_common::{Floating as MapEntry, MacAddress};
 

@@ -12,7 +12,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use orch_core::network::{Announce, DesiredNetwork};
+use orch_core::networking::network::{Announce, DesiredNetwork};
 use orch_core::objects::floating::AddressReports;
 use orch_ebpf_common::Floating as MapEntry;
 

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
+use orch_core::networking::network::{DesiredNetwork, OverlayNetwork, Vni};
 use orch_ebpf_common::names::NAME_BYTES;
 use orch_ebpf_common::{BackendKey, EndpointKey, MaglevKey, MemberKey, NameKey};
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use orch_core::network::{self, Protocol};
+use orch_core::networking::network::{self, Protocol};
 use orch_ebpf_common::{Address, Be16, Flow, FlowKey, FrontendKey, Vni};
 
 /// The kernel's form of a frontend.

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use ipnet::IpNet;
-use orch_core::network::policy::{self as core, Owner, Peer, Policy, Ports, Rule, Traffic};
-use orch_core::network::{DesiredNetwork, Protocol, Until};
+use orch_core::networking::network::policy::{
+    self as core, Owner, Peer, Policy, Ports, Rule, Traffic,
+};
+use orch_core::networking::network::{DesiredNetwork, Protocol, Until};
 use orch_ebpf_common::headers::{self, SCTP, TCP, UDP};
 use orch_ebpf_common::policy::{AUDIT, Ban, FROM, Id, Identity, OutsideKey, Range, RuleKey, TO};
 use orch_ebpf_common::{Address, Be16, EndpointKey};

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use orch_core::network::policy::Identity;
-use orch_core::network::{self, DesiredNetwork};
+use orch_core::networking::network::policy::Identity;
+use orch_core::networking::network::{self, DesiredNetwork};
 use orch_ebpf_common::{NameAddresses, NameKey, Sandbox, Vni};
 
 use crate::attachment::Attachment;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use orch_core::network::{self, DesiredNetwork, Pool};
+use orch_core::networking::network::{self, DesiredNetwork, Pool};
 use orch_ebpf_common::service::SERVICE_COUNTERS;
 use orch_ebpf_common::{Frontend, FrontendKey};
 
@@ -150,7 +150,7 @@ impl ServiceNumbers {
 mod tests {
     use std::net::IpAddr;
 
-    use orch_core::network::{Frontend as CoreFrontend, Pool, Vni};
+    use orch_core::networking::network::{Frontend as CoreFrontend, Pool, Vni};
 
     use super::*;
 

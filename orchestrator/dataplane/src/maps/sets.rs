@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use orch_core::network::{self, Algorithm, GroupKind, Pool};
+use orch_core::networking::network::{self, Algorithm, GroupKind, Pool};
 use orch_ebpf_common::{Backend, Be16, Frontend, FrontendKey, Group, Rate, Vni};
 
 use crate::maps::keys::common_vni;

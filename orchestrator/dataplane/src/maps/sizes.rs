@@ -36,7 +36,7 @@ const PER_CPU_ARRAY: u32 = bpf_map_type::BPF_MAP_TYPE_PERCPU_ARRAY as u32;
 const RING: u32 = bpf_map_type::BPF_MAP_TYPE_RINGBUF as u32;
 
 /// What decides the sizes of the tables. Their memory is allocated at the start, and a changed size
-/// replaces them. The default gives the sizes of the releases before 0.6.0.
+/// replaces them. The default gives the full sizes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TableSizes {
     /// The bytes of memory for which the tables are sized, unless a field below names their size.

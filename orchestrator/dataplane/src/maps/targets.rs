@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use orch_core::network::Vni;
+use orch_core::networking::network::Vni;
 use orch_ebpf_common::balance::{is_balanced, is_open, target_of};
 use orch_ebpf_common::{Backend, Endpoint, EndpointKey, Flow, FlowKey, Load, Target};
 

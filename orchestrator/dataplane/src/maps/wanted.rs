@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use orch_core::network::{self, DesiredNetwork, Pool};
+use orch_core::networking::network::{self, DesiredNetwork, Pool};
 use orch_core::objects::encryption::Encryption;
 use orch_ebpf_common::{
     Address, Attachment, Endpoint, EndpointKey, Floating, FrontendKey, MacAddress, NameAddresses,

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use orch_core::key_change::Question;
-use orch_core::network::DesiredNetwork;
+use orch_core::networking::key_change::Question;
+use orch_core::networking::network::DesiredNetwork;
 use orch_core::objects::encryption::HostKeys;
 use orch_ebpf_common::Lane;
 use orch_ebpf_common::encryption::IN_USE_PORT;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use orch_core::network::Vni;
+use orch_core::networking::network::Vni;
 
 use super::DataPlane;
 use crate::attachment::Attachment;

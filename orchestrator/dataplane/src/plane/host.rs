@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use aya::util::KernelVersion;
 use ipnet::IpNet;
-use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
+use orch_core::networking::network::{DesiredNetwork, OverlayNetwork, Vni};
 use orch_ebpf_common::{Config as HostConfig, MacAddress};
 
 use super::{Barriers, DataPlane};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
-use orch_core::lease::{Fence, Fences};
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
+use orch_core::volumes::lease::{Fence, Fences};
 
 use super::DataPlane;
 use crate::error::Error;

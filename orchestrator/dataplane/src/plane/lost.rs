@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::networking::network::{DesiredNetwork, Vni};
 
 use super::DataPlane;
 use crate::error::Error;

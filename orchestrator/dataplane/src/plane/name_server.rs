@@ -7,7 +7,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::IpNet;
-use orch_core::network;
+use orch_core::networking::network;
 use orch_ebpf_common::{Address, Vni, dns};
 
 use super::DataPlane;

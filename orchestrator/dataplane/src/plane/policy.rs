@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use imbl::ordmap::DiffItem;
-use orch_core::network::policy::{Identity, Owner, Peer, Policy};
-use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::networking::network::policy::{Identity, Owner, Peer, Policy};
+use orch_core::networking::network::{DesiredNetwork, Vni};
 use orch_ebpf_common::Config as HostConfig;
 
 use super::DataPlane;

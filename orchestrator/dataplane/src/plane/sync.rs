@@ -1,6 +1,6 @@
 //! Brings the maps to their wanted content.
 
-use orch_core::network::DesiredNetwork;
+use orch_core::networking::network::DesiredNetwork;
 
 use super::{DataPlane, trial};
 use crate::datagrams;

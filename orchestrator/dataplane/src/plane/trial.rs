@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd as _;
 
 use ipnet::{IpNet, Ipv4Net};
-use orch_core::ids::NetworkId;
-use orch_core::network::{
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::{
     Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Subnet, Vni,
 };
 

@@ -10,8 +10,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use aya::maps::{HashMap, MapData};
-use orch_core::network::policy::{Identity, Traffic};
-use orch_core::network::{DesiredNetwork, Vni};
+use orch_core::networking::network::policy::{Identity, Traffic};
+use orch_core::networking::network::{DesiredNetwork, Vni};
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, Phase};
 

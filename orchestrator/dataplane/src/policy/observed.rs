@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::thread;
 
-use orch_core::network::policy::{Domain, Identity, Owner, Peer, Traffic};
-use orch_core::network::suggest::{Observation, Observations, Query};
+use orch_core::networking::network::policy::{Domain, Identity, Owner, Peer, Traffic};
+use orch_core::networking::network::suggest::{Observation, Observations, Query};
 use orch_core::objects::options::policy::MAX_RULES;
 use orch_ebpf_common::policy::{Id, Observed, ObservedKey, Verdict};
 

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use aya::maps::{HashMap, IterableMap as _, MapData};
-use orch_core::network::DesiredNetwork;
-use orch_core::network::policy::{Domain, Peer, Policy};
+use orch_core::networking::network::DesiredNetwork;
+use orch_core::networking::network::policy::{Domain, Peer, Policy};
 use orch_ebpf_common::policy::{Id, Learned, OutsideKey};
 
 use super::history::{DnsAnswer, DnsHistory};

@@ -12,8 +12,8 @@ use std::thread;
 use std::time::Duration;
 
 use aya::maps::{HashMap, MapData};
-use orch_core::network::DesiredNetwork;
-use orch_core::network::policy::{Domain, Finding, Peer, Server};
+use orch_core::networking::network::DesiredNetwork;
+use orch_core::networking::network::policy::{Domain, Finding, Peer, Server};
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::policy::{Learned, OutsideKey};
 use orch_ebpf_common::{Flow, FlowKey};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use orch_core::network::Vni;
-use orch_core::sleep::Visit;
+use orch_core::networking::network::Vni;
+use orch_core::projects::sleep::Visit;
 use orch_ebpf_common::headers::UDP;
 use orch_ebpf_common::{Flow, FlowKey, Origin, Phase};
 

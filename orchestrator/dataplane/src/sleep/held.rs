@@ -6,7 +6,7 @@ use std::path::Path;
 
 use aya::maps::{Map, MapData, RingBuf};
 use nix::sys::socket::{setsockopt, sockopt};
-use orch_core::sleep::Attempt;
+use orch_core::projects::sleep::Attempt;
 use orch_ebpf_common::checksum;
 use orch_ebpf_common::headers::{EthernetHeader, TCP, TcpHeader};
 use orch_ebpf_common::hold::{HeldPacket, REPLAY_MARK};

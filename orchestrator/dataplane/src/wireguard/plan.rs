@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use orch_core::network::{DesiredNetwork, EncryptingHost};
+use orch_core::networking::network::{DesiredNetwork, EncryptingHost};
 use orch_core::objects::encryption::{HostKeys, PublicKey, Stage};
 use orch_ebpf_common::{Address, Be32, EncryptedPath, InnerHost, Lane};
 

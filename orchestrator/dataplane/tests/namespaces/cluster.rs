@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use orch_core::ids::NetworkId;
-use orch_core::network::{
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::{
     Backend, DesiredNetwork, EncryptingHost, Family, Floating, Frontend, OverlayNetwork, Pool,
     Protocol, Subnet, Vni,
 };

@@ -82,7 +82,7 @@ fn host_routes_follow_the_networks_and_hide_no_existing_routes() {
     host.refresh();
     assert!(through("dev orch0").contains(&"10.0.11.0/24".to_owned()));
 
-    host.apply(&orch_core::network::DesiredNetwork::default());
+    host.apply(&orch_core::networking::network::DesiredNetwork::default());
     assert_eq!(through("dev orch0"), ["169.254.42.0/24"]);
 }
 

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Lab, TWIN_VNI, VNI, overlay, overlay_v6, underlay_v6};

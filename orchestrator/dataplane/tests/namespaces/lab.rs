@@ -13,7 +13,7 @@ use std::sync::{Mutex, mpsc};
 use std::thread::{self, JoinHandle};
 
 use aya::Ebpf;
-use orch_core::network::Vni;
+use orch_core::networking::network::Vni;
 use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
 use orch_dataplane::{
     Attachment, Config, DataPlane, ENCRYPTION_PORT, EncryptionConfig, TableSizes,
@@ -241,7 +241,7 @@ impl Host {
     }
 
     /// Applies a desired state.
-    pub fn apply(&self, desired: &orch_core::network::DesiredNetwork) {
+    pub fn apply(&self, desired: &orch_core::networking::network::DesiredNetwork) {
         let desired = desired.clone();
         self.run(move |runtime, plane| {
             runtime

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_dataplane::DropReason;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};

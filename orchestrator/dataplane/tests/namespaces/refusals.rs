@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use xtask_base::wait::patient;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};

@@ -13,7 +13,7 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrStorage, bind, getsockopt, setsockopt, socket,
     sockopt,
 };
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::encryption::Encryption;
 use orch_dataplane::DropReason;
 

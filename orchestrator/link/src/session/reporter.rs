@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_core::dispatch::TaskReport;
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
+use orch_core::cluster::dispatch::TaskReport;
 use orch_core::objects::task::TaskStatus;
-use orchd_loops::round;
+use orchd_loops::{Backoff, round};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ pub(super) struct Reporter {
 impl Reporter {
     pub(super) async fn run(mut self) {
         let mut waiting: BTreeMap<TaskId, TaskStatus> = BTreeMap::new();
-        let mut pause = REPORT_BATCH;
+        let mut backoff = Backoff::new(REPORT_BATCH, MAX_PAUSE);
         // Each step of an update waits for a report, so a single one is sent at once.
         let mut next = Instant::now();
         loop {
@@ -46,14 +46,14 @@ impl Reporter {
             match round(self.client.report_tasks(&batch)).await {
                 Ok(()) => {
                     waiting.clear();
-                    pause = REPORT_BATCH;
+                    backoff.reset();
                 }
                 Err(error) => {
                     tracing::debug!(%error, tasks = batch.len(), "cannot report tasks yet");
-                    pause = (pause * 2).min(MAX_PAUSE);
+                    backoff.grow();
                 }
             }
-            next = Instant::now() + pause;
+            next = Instant::now() + backoff.pause();
         }
     }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use orch_core::dispatch::Acknowledgement;
-use orch_core::network::Vni;
+use orch_core::cluster::dispatch::Acknowledgement;
+use orch_core::networking::network::Vni;
 use orchd_link::ManagerClient;
 use orchd_loops::Round;
 

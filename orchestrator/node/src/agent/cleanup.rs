@@ -1,7 +1,7 @@
 //! Removes what the agent has left on this host.
 
 use anyhow::Context as _;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_dataplane::DataPlane;
 use orchd_trust::durable;
 use tokio::task::JoinSet;

@@ -1,7 +1,7 @@
 //! The desired state of this host's data plane: the managers' part, and the ports that containers
 //! on its engine publish.
 
-use orch_core::network::DesiredNetwork;
+use orch_core::networking::network::DesiredNetwork;
 use tokio::sync::watch;
 
 use crate::netplane::NetPlane;
@@ -64,7 +64,7 @@ fn with_ports(mut assigned: DesiredNetwork, published: Published) -> DesiredNetw
 mod tests {
     use std::net::Ipv4Addr;
 
-    use orch_core::network::{Frontend, Pool, Protocol};
+    use orch_core::networking::network::{Frontend, Pool, Protocol};
 
     use super::*;
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use orch_core::agent::{Container, ContainerState, Health};
 use orch_core::objects::Task;
+use orch_core::tasks::agent::{Container, ContainerState, Health};
 use tokio::time::Instant;
 
 /// The grace period of tasks that have none of their own.

@@ -5,14 +5,14 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use orch_core::agent::Action;
-use orch_core::dispatch::Assignment;
-use orch_core::ids::{NetworkId, NodeId, TaskId};
-use orch_core::network::Protocol;
+use orch_core::base::ids::{NetworkId, NodeId, TaskId};
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::Problem;
 use orch_core::objects::mount::Mount;
 use orch_core::objects::node::NodeDescription;
 use orch_core::objects::{Network, Reason, StoredFile, Task};
+use orch_core::tasks::agent::Action;
 use tokio::sync::mpsc;
 
 use super::docker_socket::DockerSocket;

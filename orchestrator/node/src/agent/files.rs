@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use orch_core::dispatch::Assignment;
-use orch_core::ids::{ServiceId, TaskId};
+use orch_core::base::ids::{ServiceId, TaskId};
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::options::http;
 use orch_core::objects::{FileMount, StoredFile, Task};
@@ -27,6 +27,8 @@ use crate::templates::Context;
 
 /// The directory that the HTTP proxy mounts.
 const PROXY: &str = "http";
+/// Not `MS_NOEXEC`: the script that a service starts with is often a config.
+const FLAGS: MsFlags = MsFlags::MS_NOSUID.union(MsFlags::MS_NODEV);
 
 /// The folder of all tasks' files.
 #[derive(Debug, Clone)]
@@ -164,28 +166,36 @@ impl Files {
         orchd_trust::durable::remove(&self.folder)
     }
 
+    /// Gives the folder the flags of a new mount, if it is mounted.
+    pub fn remount(&self) -> io::Result<()> {
+        if self.folder.exists() && self.is_mounted()? {
+            let flags = FLAGS | MsFlags::MS_REMOUNT | MsFlags::MS_BIND;
+            let none: Option<&str> = None;
+            mount(none, &*self.folder, none, flags, none)?;
+        }
+        Ok(())
+    }
+
+    fn is_mounted(&self) -> io::Result<bool> {
+        let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev());
+        Ok(device(&self.folder)? != device(&self.folder.join(".."))?)
+    }
+
     /// Mounts the folder for root only, unless it is mounted.
     fn keep_in_memory(&self) -> io::Result<()> {
         let _alone = self.mounting.lock().unwrap_or_else(PoisonError::into_inner);
         fs::create_dir_all(&self.folder)?;
-        let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev());
         // The folder needs its own mount even if its parent is in memory: that may be swapped out,
         // and other users may enter it.
-        let is_mounted = device(&self.folder)? != device(&self.folder.join(".."))?;
-        // Not MS_NOEXEC: the script that a service starts with is often a config.
-        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-        if is_mounted {
-            // The first release mounted it with MS_NOEXEC.
-            let flags = flags | MsFlags::MS_REMOUNT | MsFlags::MS_BIND;
-            let none: Option<&str> = None;
-            return Ok(mount(none, &*self.folder, none, flags, none)?);
+        if self.is_mounted()? {
+            return Ok(());
         }
         let with = |options| {
             mount(
                 Some("orchd"),
                 &*self.folder,
                 Some("tmpfs"),
-                flags,
+                FLAGS,
                 Some(options),
             )
         };
@@ -210,9 +220,9 @@ fn empty_files(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::ids::FileId;
+    use orch_core::base::ids::FileId;
     use orch_core::objects::FileKind;
-    use orch_core::task_state::{DesiredState, TaskState};
+    use orch_core::tasks::task_state::{DesiredState, TaskState};
     use orchd_cluster::fixtures::{replica, service};
 
     use super::*;

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use orch_core::agent::Step;
-use orch_core::agent::hooks::{HookedTask, Outcome};
-use orch_core::dispatch::Assignment;
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::options::hooks::{Hook, Hooks, Phase};
+use orch_core::tasks::agent::Step;
+use orch_core::tasks::agent::hooks::{HookedTask, Outcome};
 use orchd_loops::keep;
 use serde::{Deserialize, Serialize};
 use tokio::fs;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::network::DesiredNetwork;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::networking::network::DesiredNetwork;
 use orchd_loops::Round;
 use tokio::sync::watch;
 
@@ -170,7 +170,7 @@ fn publish(outgoing: &Outgoing, assignment: Assignment) {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::ids::{NodeId, TaskId};
+    use orch_core::base::ids::{NodeId, TaskId};
     use orch_core::objects::SlotId;
 
     use super::*;
@@ -188,7 +188,10 @@ mod tests {
     fn change_of_traffic_is_passed_on_but_only_one_of_tasks_wakes_the_readers() {
         let (outgoing, reader) = watch::channel(Some(Arc::new(with_tasks(&[1]))));
         let mut next = with_tasks(&[1]);
-        let name = (orch_core::network::Vni(4096), "1.0.0.10".to_owned());
+        let name = (
+            orch_core::networking::network::Vni(4096),
+            "1.0.0.10".to_owned(),
+        );
         Arc::make_mut(&mut next.network)
             .reverse_names
             .insert(name, "web".to_owned());

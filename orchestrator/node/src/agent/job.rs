@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use orch_core::agent::hooks::{HookedTask, keep_error};
-use orch_core::agent::sidecars::{Peer, Sidecars};
-use orch_core::agent::{self, Action, Container, ContainerState, Refusal, Step, container_name};
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Task;
 use orch_core::objects::options::primary::{PrimaryAnswer, PrimaryCheck};
 use orch_core::objects::task::TaskStatus;
-use orch_core::task_state::{DesiredState, TaskState};
-use orch_core::time::Timestamp;
+use orch_core::tasks::agent::hooks::{HookedTask, keep_error};
+use orch_core::tasks::agent::sidecars::{Peer, Sidecars};
+use orch_core::tasks::agent::{
+    self, Action, Container, ContainerState, Refusal, Step, container_name,
+};
+use orch_core::tasks::task_state::{DesiredState, TaskState};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;

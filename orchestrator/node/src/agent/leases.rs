@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NodeId;
-use orch_core::lease::Renewal;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::lease::Lease;
+use orch_core::volumes::lease::Renewal;
 use orch_dataplane::lease_clock;
 use orchd_link::ManagerClient;
 use orchd_loops::round;

@@ -2,12 +2,14 @@
 //!
 //! [`run`] starts and stops the parts of the agent. Assignments come through the link, are saved,
 //! and go to the data plane ([`crate::netplane`]), the engine's network driver ([`crate::plugin`])
-//! and the owner of the tasks ([`tasks`]). Statuses go back through the link. [`orch_core::agent`]
-//! decides what to do for a task. All calls to managers go through the link and its client.
+//! and the owner of the tasks ([`tasks`]). Statuses go back through the link.
+//! [`orch_core::tasks::agent`] decides what to do for a task. All calls to managers go through the
+//! link and its client.
 //!
 //! Containers and data plane outlive the agent: a new one takes them over.
 
 mod acknowledge;
+mod call_backs;
 mod changes;
 mod cleanup;
 mod desired;
@@ -16,14 +18,13 @@ mod encryption;
 mod ending;
 mod engine_rules;
 mod executor;
-mod files;
+pub(crate) mod files;
 mod fitness;
 mod floating;
 mod hooks;
 mod intake;
 mod job;
 mod leases;
-mod logs;
 mod networks;
 mod observer;
 mod ports;
@@ -32,7 +33,7 @@ mod process;
 mod proxy;
 mod ranges;
 mod readiness;
-mod saved;
+pub(crate) mod saved;
 mod sleep;
 mod swarm;
 mod task_process;
@@ -42,13 +43,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
-use orch_core::dispatch::Assignment;
-use orch_core::fitness::complete_description;
-use orch_core::ids::NodeId;
-use orch_core::lease::Renewal;
-use orch_core::level::Level;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::cluster::fitness::complete_description;
+use orch_core::cluster::level::Level;
 use orch_core::objects::HostVolumes;
 use orch_core::objects::node::NodeDescription;
+use orch_core::volumes::lease::Renewal;
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{Config, DataAddress, EncryptionConfig};
 use orchd_link::ManagerClient;
@@ -110,7 +111,7 @@ pub struct AgentContext {
 }
 
 /// The folder for everything of the agent that must survive a restart.
-fn folder(options: &Options) -> PathBuf {
+pub(crate) fn folder(options: &Options) -> PathBuf {
     options.state_dir.join("agent")
 }
 
@@ -262,10 +263,9 @@ async fn open_data_plane(context: &AgentContext, loops: &mut Loops) -> anyhow::R
 /// Starts the loops that need only the link and the data plane.
 fn serve_managers(context: &AgentContext, plane: &NetPlane, loops: &mut Loops) {
     let (client, address) = (&context.client, context.node_address.advertised);
-    let engine = Engine::new(&context.options.engine_socket);
-    let handles = (engine, client.clone(), context.call_backs.clone());
-    loops.keep("logs", handles, |(engine, client, call_backs)| {
-        logs::serve(engine, client, call_backs)
+    let handles = (client.clone(), context.call_backs.clone());
+    loops.keep("calls back", handles, |(client, call_backs)| {
+        call_backs::pass_on(client, call_backs)
     });
     let handles = (plane.clone(), client.clone());
     loops.keep("acknowledgements", handles, |(plane, client)| {

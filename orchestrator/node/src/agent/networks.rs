@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Network;
 use orchd_loops::{Loop, round, tick};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -223,7 +223,7 @@ mod tests {
     use axum::body::Bytes;
     use axum::http::{Method, StatusCode, Uri};
     use axum::{Json, Router};
-    use orch_core::network::Vni;
+    use orch_core::networking::network::Vni;
     use orch_core::objects::network::NetworkSpec;
     use serde_json::{Value, json};
     use tokio::net::UnixListener;

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt as _;
-use orch_core::agent::Container;
-use orch_core::ids::{NodeId, TaskId};
+use orch_core::base::ids::{NodeId, TaskId};
+use orch_core::tasks::agent::Container;
 use orchd_loops::{Loop, round};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::node::TakenPort;
 use orchd_link::ManagerClient;
 use orchd_loops::{Periodic, tick};

@@ -1,4 +1,5 @@
-//! Asks tasks whether they are their service's primary. [`orch_core::primary`] uses the answers.
+//! Asks tasks whether they are their service's primary. [`orch_core::networking::primary`] uses the
+//! answers.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -8,11 +9,10 @@ use bytes::Bytes;
 use http::Request;
 use http::header::{CONNECTION, HOST};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
-use orch_core::agent::Container;
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::objects::Task;
 use orch_core::objects::options::primary::{PrimaryAnswer, PrimaryCheck};
+use orch_core::tasks::agent::Container;
 use orchd_loops::{Round, keep};
 use tokio::net::TcpSocket;
 use tokio::sync::mpsc;
@@ -128,18 +128,14 @@ impl Target {
 
 /// The status of the response to one request.
 async fn get(socket: TcpSocket, server: SocketAddr, path: &str) -> anyhow::Result<u16> {
-    let stream = TokioIo::new(socket.connect(server).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    let stream = socket.connect(server).await?;
     let request = Request::get(path)
         .header(HOST, server.to_string())
         .header(CONNECTION, "close")
         .body(Empty::<Bytes>::new())?;
-    let exchange = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        drop(timeout(PERIOD, Limited::new(body, MAX_BODY).collect()).await);
-        Ok(head.status.as_u16())
-    };
-    tokio::join!(exchange, connection).0
+    let (head, body) = orch_http::exchange(stream, request).await?.into_parts();
+    drop(timeout(PERIOD, Limited::new(body, MAX_BODY).collect()).await);
+    Ok(head.status.as_u16())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::io;
 
 use orch_core::objects::mount::MountSource;
 use orch_core::objects::task::{ContainerStatus, TaskStatus};
-use orch_core::task_state::TaskState;
+use orch_core::tasks::task_state::TaskState;
 
 use super::job::Job;
 

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::http::proxy::ProxyConfig;
-use orch_core::http::traefik::{self, Generations, Setup};
+use orch_core::networking::http::proxy::ProxyConfig;
+use orch_core::networking::http::traefik::{self, Generations, Setup};
 use orch_dataplane::NameServer;
 use orchd_loops::round;
 use tokio::sync::watch;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orchd_loops::keep;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;

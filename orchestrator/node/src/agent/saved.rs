@@ -4,11 +4,6 @@
 //! One file has a whole assignment, and another one the changes since. So saving a change takes as
 //! long as the change is large, and not as the whole cluster. When the changes have become larger
 //! than the whole, everything is written again, except for the [`contents`] of secrets and configs.
-//!
-//! Releases before 0.3 have one file with another name. If it is there, such a release ran last, so
-//! it is read instead of the others. It is removed with the next change: if such a release is
-//! installed again, it must not find an old assignment, because it would remove all containers that
-//! this does not name. Without one, it waits for a manager.
 
 mod contents;
 
@@ -18,10 +13,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use orch_core::codec::{Decode as _, Encode as _};
-use orch_core::dispatch::{Assignment, AssignmentChange};
-use orch_core::ids::NodeId;
-use orch_core::network::DesiredNetwork;
+use orch_core::base::codec::{Decode as _, Encode as _};
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::{Assignment, AssignmentChange};
+use orch_core::networking::network::DesiredNetwork;
 use orch_core::objects::Content;
 use orchd_trust::durable;
 use orchd_trust::seal::Seal;
@@ -31,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use contents::Contents;
 
 /// AEAD context (associated data) of a whole assignment.
-const PLACE: &[u8] = b"assignment";
+pub(crate) const PLACE: &[u8] = b"assignment";
 /// AEAD context of a change.
 const CHANGE_PLACE: &[u8] = b"assignment change";
 /// Bytes of changes that are always kept, so that a small assignment is not written again and
@@ -65,7 +60,6 @@ struct Whole {
     /// Readable without the key: a host that leaves must know which node its containers belong to.
     node: NodeId,
     /// The number of the last change that it contains.
-    #[serde(default)]
     number: u64,
     /// The sealed [`Assignment`]: tasks have secrets in their environment.
     sealed: Content,
@@ -95,7 +89,7 @@ impl SavedAssignment {
 
     /// The last assignment; `None` if there was none, or if it belongs to another membership.
     pub fn load(&mut self) -> anyhow::Result<Option<Assignment>> {
-        let Some((place, whole)) = read(&self.folder)? else {
+        let Some(whole) = read(&self.folder)? else {
             return Ok(None);
         };
         if whole.node != self.node {
@@ -104,10 +98,6 @@ impl SavedAssignment {
         let plain = self.seal.open(PLACE, &whole.sealed.0)?;
         let mut assignment =
             Assignment::from_bytes(&plain).context("the assignment cannot be read")?;
-        if place == released_in(&self.folder) {
-            // The next one is saved as a whole.
-            return Ok(Some(assignment));
-        }
         let changes = match std::fs::read(changes_in(&self.folder)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             changes => changes.context("cannot read the changes of the assignment")?,
@@ -146,7 +136,7 @@ impl SavedAssignment {
 
     /// The node whose assignment is saved in `folder`.
     pub fn owner(folder: &Path) -> anyhow::Result<Option<NodeId>> {
-        Ok(read(folder)?.map(|(_, whole)| whole.node))
+        Ok(read(folder)?.map(|whole| whole.node))
     }
 
     /// Saves an assignment, and blocks meanwhile. If that fails, the next call tries again.
@@ -163,15 +153,21 @@ impl SavedAssignment {
         }
         let saved = self.write(assignment).and_then(|()| self.sync());
         if saved.is_err() {
-            self.saved = None;
-            durable::remove(&whole_in(&self.folder))?;
-            durable::remove(&released_in(&self.folder))?;
-            durable::sync_dir(&self.folder)?;
+            self.remove()?;
         }
         saved
     }
 
-    fn sync(&self) -> anyhow::Result<()> {
+    /// Removes the assignment durably, so that the next start waits for a manager.
+    pub fn remove(&mut self) -> anyhow::Result<()> {
+        self.saved = None;
+        let path = whole_in(&self.folder);
+        let removed = durable::remove(&path).and_then(|()| durable::sync_dir(&self.folder));
+        removed.with_context(|| format!("cannot remove {}", path.display()))
+    }
+
+    /// Makes the assignment and its changes durable.
+    pub fn sync(&self) -> anyhow::Result<()> {
         for path in [whole_in(&self.folder), changes_in(&self.folder)] {
             if path.exists() {
                 File::open(path)?.sync_all()?;
@@ -234,8 +230,7 @@ impl SavedAssignment {
                 durable::remove(&changes_in(folder))?;
             }
             durable::write_for_now(&whole_in(folder), &bytes)?;
-            durable::remove(&changes_in(folder))?;
-            durable::remove(&released_in(folder))
+            durable::remove(&changes_in(folder))
         };
         write().with_context(|| format!("cannot write to {}", folder.display()))?;
         self.saved = Some(Saved {
@@ -269,11 +264,6 @@ fn changes_in(folder: &Path) -> PathBuf {
     folder.join("assigned.changes")
 }
 
-/// The file of releases before 0.3.
-fn released_in(folder: &Path) -> PathBuf {
-    folder.join("assignment")
-}
-
 /// Writes an entry behind the first `from` bytes. What follows them is the rest of an entry that
 /// could not be written.
 fn append(path: &Path, from: u64, entry: &[u8]) -> io::Result<()> {
@@ -288,21 +278,17 @@ fn append(path: &Path, from: u64, entry: &[u8]) -> io::Result<()> {
     file.write_all(entry)
 }
 
-/// The whole assignment that was written last, and its file.
-fn read(folder: &Path) -> anyhow::Result<Option<(PathBuf, Whole)>> {
-    for path in [released_in(folder), whole_in(folder)] {
-        let bytes = match std::fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => {
-                return Err(error).with_context(|| format!("cannot read {}", path.display()));
-            }
-        };
-        let whole = rmp_serde::from_slice(&bytes);
-        let whole = whole.with_context(|| format!("{} is damaged", path.display()))?;
-        return Ok(Some((path, whole)));
-    }
-    Ok(None)
+/// The whole assignment that was written last.
+fn read(folder: &Path) -> anyhow::Result<Option<Whole>> {
+    let path = whole_in(folder);
+    let bytes = match std::fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    let whole = rmp_serde::from_slice(&bytes);
+    whole
+        .map(Some)
+        .with_context(|| format!("{} is damaged", path.display()))
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt as _;
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Network;
 use orchd_loops::{Loop, long_round};
 use tokio::sync::watch;
@@ -226,8 +226,8 @@ fn names(container: &SwarmContainer, network: &Network) -> Option<Vec<String>> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use orch_core::ids::NetworkId;
-    use orch_core::network::Vni;
+    use orch_core::base::ids::NetworkId;
+    use orch_core::networking::network::Vni;
     use orch_core::objects::network::NetworkSpec;
 
     use super::*;

@@ -3,9 +3,9 @@
 use std::io;
 use std::net::IpAddr;
 
-use orch_core::agent::{Container, ContainerState};
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::objects::Task;
+use orch_core::tasks::agent::{Container, ContainerState};
 use tokio::net::TcpSocket;
 
 use crate::task_socket;

@@ -1,22 +1,22 @@
 //! The owner of this node's tasks.
 //!
 //! It handles one event at a time (an assignment, an observation, an action's end) and applies it
-//! to its jobs. [`orch_core::agent`] decides what is next. Slow calls to the engine run in workers,
-//! at most one per job, and after each the container is inspected again.
+//! to its jobs. [`orch_core::tasks::agent`] decides what is next. Slow calls to the engine run in
+//! workers, at most one per job, and after each the container is inspected again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::agent::sidecars::{Peer, Sidecars};
-use orch_core::agent::{self, Action, Container, ContainerState, Health, Refusal, Step};
-use orch_core::dispatch::{Assignment, TaskReport};
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
+use orch_core::cluster::dispatch::{Assignment, TaskReport};
 use orch_core::objects::Problem;
 use orch_core::objects::Task;
 use orch_core::objects::options::primary::PrimaryAnswer;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
-use orch_core::task_state::TaskState;
+use orch_core::tasks::agent::sidecars::{Peer, Sidecars};
+use orch_core::tasks::agent::{self, Action, Container, ContainerState, Health, Refusal, Step};
+use orch_core::tasks::task_state::TaskState;
 use orchd_loops::{Loop, panics};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

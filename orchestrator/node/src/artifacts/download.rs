@@ -11,8 +11,9 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::Request;
 use orch_content::{Blob, pipe};
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::objects::Cause;
+use orchd_loops::Backoff;
 use tokio::time::{Instant, timeout};
 
 use super::{Artifacts, Progress};
@@ -30,8 +31,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long a download is retried without progress. It outlasts an election or a restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 impl Artifacts {
     /// Fetches the blobs that the store lacks, and returns these.
@@ -73,7 +73,7 @@ impl Artifacts {
     }
 
     async fn download_blob(&self, blob: Blob, report: &(dyn Fn(u64) + Sync)) -> io::Result<()> {
-        let (mut deadline, mut delay) = (Instant::now() + RETRY_TIMEOUT, FIRST_RETRY_DELAY);
+        let (mut deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, RETRIES);
         let (furthest, mut last_error) =
             (AtomicU64::new(0), io::Error::other("no manager is known"));
         let mut verify = false;
@@ -99,8 +99,7 @@ impl Artifacts {
             if Instant::now() >= deadline || last_error.kind() == io::ErrorKind::NotFound {
                 return Err(last_error);
             }
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(MAX_RETRY_DELAY);
+            backoff.wait().await;
         }
     }
 

@@ -5,9 +5,9 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use orch_content::{Blob, Digest, disk_space};
-use orch_core::agent::holdings::{Evidence, Holdings};
-use orch_core::dispatch::Assignment;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::artifact::{AssignedArtifact, CopyState, Inventory, Redundancy, Standing};
+use orch_core::tasks::agent::holdings::{Evidence, Holdings};
 use orchd_loops::long_round;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -116,18 +116,13 @@ impl Artifacts {
                 .inventory(&assignment, &holdings, &failures, &loaded)
                 .await;
             let mut unused_images = BTreeSet::new();
-            // Most nodes never have anything, and an older leader does not know the call.
+            // Most nodes never have anything.
             has_reported |= inventory != Inventory::default();
             let is_due = inventory.is_low_on_space || Instant::now() >= due;
             if has_reported && (reported.lacks(&inventory) || is_due) {
                 match self.client.report_artifacts(&inventory).await {
                     Ok(verdict) => {
-                        // An older leader speaks only through the assignment.
-                        let standing = verdict.standing.unwrap_or_else(|| Standing {
-                            version: assignment.version,
-                            known: BTreeMap::new(),
-                        });
-                        let now = SystemTime::now().into();
+                        let (standing, now) = (verdict.standing, SystemTime::now().into());
                         self.release(holdings.settle(&inventory, &standing, now))
                             .await;
                         due = Instant::now() + report_interval(&inventory, &standing);

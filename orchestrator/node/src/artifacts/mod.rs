@@ -6,7 +6,7 @@
 //! | `image` | puts a task's image into the engine |
 //! | `files` | puts a task's files into its volumes |
 //! | `keeper` | keeps the assigned copies, and reports them |
-//! | `sweep` | deletes what `orch_core::agent::holdings` allows |
+//! | `sweep` | deletes what `orch_core::tasks::agent::holdings` allows |
 
 mod download;
 mod files;
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use orch_content::{Digest, Store};
-use orch_core::dispatch::Assignment;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Problem;
 use orchd_link::ManagerClient;
 use tokio::sync::{Notify, watch};
@@ -42,7 +42,7 @@ pub fn store(options: &Options) -> Store {
 #[derive(Clone)]
 pub(crate) struct Artifacts {
     store: Store,
-    /// The file with the node's [`Holdings`](orch_core::agent::holdings::Holdings).
+    /// The file with the node's [`Holdings`](orch_core::tasks::agent::holdings::Holdings).
     holdings_file: PathBuf,
     engine: Engine,
     client: ManagerClient,

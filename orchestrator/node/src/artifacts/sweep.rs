@@ -7,9 +7,9 @@ use std::{fs, io};
 
 use orch_content::unpack::Directory;
 use orch_content::{Blob, Digest, Store};
-use orch_core::agent::holdings::{Evidence, Found, Holdings, VolumeContent};
-use orch_core::codec::{Decode as _, Encode as _};
+use orch_core::base::codec::{Decode as _, Encode as _};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
+use orch_core::tasks::agent::holdings::{Evidence, Found, Holdings, VolumeContent};
 use orchd_trust::durable;
 
 use super::Artifacts;

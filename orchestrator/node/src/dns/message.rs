@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use orch_core::network::Known;
+use orch_core::networking::network::Known;
 use orch_dataplane::DnsAnswer;
 use rand::seq::SliceRandom as _;
 

@@ -15,13 +15,13 @@ use bollard::query_parameters::{
     StartContainerOptions,
 };
 use ipnet::IpNet;
-use orch_core::agent::container_name;
-use orch_core::ids::{NetworkId, NodeId};
+use orch_core::base::ids::{NetworkId, NodeId};
 use orch_core::objects::options::hooks;
 use orch_core::objects::task::{
     ContainerSpec, Healthcheck, INTERFACE_SYSCTLS, NetworkAttachment, TaskOwner,
 };
 use orch_core::objects::{GenericResource, Network, Task};
+use orch_core::tasks::agent::container_name;
 
 use super::error::{SpecError, found};
 use super::host_config::host_config;

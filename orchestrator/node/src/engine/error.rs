@@ -7,7 +7,7 @@ use bollard::errors::Error;
 
 use orch_core::objects::node::TakenPort;
 
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 
 /// Why a call to the engine failed.
 #[derive(Debug, thiserror::Error)]

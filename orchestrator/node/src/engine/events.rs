@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use bollard::models::EventActor;
 use bollard::query_parameters::EventsOptionsBuilder;
 use futures_util::{Stream, StreamExt as _};
-use orch_core::ids::{NodeId, TaskId};
+use orch_core::base::ids::{NodeId, TaskId};
 
 use super::{CALL_TIMEOUT, Engine, EngineError, labels};
 

@@ -13,7 +13,7 @@ use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::future::join_all;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 

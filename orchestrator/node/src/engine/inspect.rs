@@ -10,9 +10,9 @@ use bollard::models::{
     ContainerStateStatusEnum as Status, EndpointSettings, Health as ApiHealth, HealthStatusEnum,
 };
 use bollard::query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder};
-use orch_core::agent::{Container, ContainerState, Exit, Health};
+use orch_core::base::ids::{NodeId, TaskId};
 use orch_core::control::AttachmentNames;
-use orch_core::ids::{NodeId, TaskId};
+use orch_core::tasks::agent::{Container, ContainerState, Exit, Health};
 
 use super::error::found;
 use super::stop::stop_signal;

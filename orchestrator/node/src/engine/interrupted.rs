@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use bollard::models::EventMessage;
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::TryStreamExt as _;
-use orch_core::agent::{Container, ContainerState};
+use orch_core::tasks::agent::{Container, ContainerState};
 
 use super::{CALL_TIMEOUT, Engine, EngineError, labels};
 

@@ -49,7 +49,7 @@ pub use fallen::{FallenContainer, Inspected};
 pub use holder::Holder;
 pub use inspect::{NamedContainer, TaskContainer, UsedEndpoint};
 pub use inspections::Inspections;
-pub use logs::LogSelection;
+pub use logs::LogText;
 pub use network::{DRIVER, EngineNetwork, NETWORK_ID_OPTION, substitute_name};
 pub(crate) use process::ExecState;
 pub use security::makes_packet_rules;

@@ -8,8 +8,8 @@ use bollard::models::{
     NetworkInspect,
 };
 use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptionsBuilder};
-use orch_core::ids::NetworkId;
-use orch_core::network::{Family, Subnet};
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::{Family, Subnet};
 use orch_core::objects::Network;
 use orch_core::objects::network::REPLACES;
 use orch_core::objects::options::http;
@@ -199,7 +199,7 @@ fn ipam_config(subnet: &Subnet) -> IpamConfig {
 mod tests {
     use std::collections::BTreeMap;
 
-    use orch_core::network::Vni;
+    use orch_core::networking::network::Vni;
     use orch_core::objects::network::NetworkSpec;
 
     use super::*;

@@ -8,7 +8,7 @@ use bollard::models::{
 };
 use bollard::query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder};
 use futures_util::Stream;
-use orch_core::ids::{NetworkId, NodeId};
+use orch_core::base::ids::{NetworkId, NodeId};
 
 use super::error::found;
 use super::{CALL_TIMEOUT, Engine, EngineError, labels};

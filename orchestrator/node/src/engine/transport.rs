@@ -11,8 +11,6 @@ use http::header::HOST;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Response, Uri};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 
 use super::latency::{PING, route, timed};
@@ -25,14 +23,7 @@ pub(super) async fn send(
     socket: &Path,
     mut request: BollardRequest,
 ) -> Result<Response<Incoming>, Error> {
-    let stream = TokioIo::new(UnixStream::connect(socket).await?);
-    let (mut engine, connection) = http1::handshake(stream).await?;
-    tokio::spawn(async move {
-        // The error also appears in the answer's body, where it is handled.
-        if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "connection to the engine ended");
-        }
-    });
+    let mut engine = orch_http::connect(UnixStream::connect(socket).await?).await?;
     let host = HeaderValue::from_static("docker");
     let ping = Request::builder().method(Method::HEAD).uri("/_ping");
     let ping = ping.header(HOST, &host).body(body_full(Bytes::new()))?;

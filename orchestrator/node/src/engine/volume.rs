@@ -7,7 +7,7 @@ use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions,
 };
 use orch_content::unpack::{Directory, Writes};
-use orch_core::ids::{NodeId, TaskId};
+use orch_core::base::ids::{NodeId, TaskId};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orch_core::objects::token::OWNER_LABELS;
 use orch_core::objects::{HostVolumes, Labels, VolumeMark, is_on_server};

@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::network::DesiredNetwork;
+use orch_core::networking::network::DesiredNetwork;
 use orch_core::objects::floating::AddressReports;
 use orch_dataplane::wireguard::OwnKeys;
 use orch_dataplane::{

@@ -7,8 +7,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use orch_core::network::policy::Policy;
-use orch_core::network::{DesiredNetwork, Known, Resolver, Vni};
+use orch_core::networking::network::policy::Policy;
+use orch_core::networking::network::{DesiredNetwork, Known, Resolver, Vni};
 use orch_dataplane::{Attachment, DnsAnswer};
 
 use super::{NetPlane, NetPlaneError};

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orchd_link::RpcError;
 
 use super::LedgerError;

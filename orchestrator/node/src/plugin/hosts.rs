@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context as _;
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 use orch_core::objects::Task;
 
 use crate::engine::Engine;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NetworkId;
-use orch_core::network::Family;
+use orch_core::base::ids::NetworkId;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::networking::network::Family;
 use orch_core::objects::{Network, Task};
 use serde_json::{Value, json};
 
@@ -294,13 +294,13 @@ fn addresses_in<'a>(task: &'a Task, network: &'a NetworkId) -> impl Iterator<Ite
 
 #[cfg(test)]
 mod tests {
-    use orch_core::ids::{NodeId, ServiceId, TaskId};
-    use orch_core::network::{Subnet, Vni};
+    use orch_core::base::ids::{NodeId, ServiceId, TaskId};
+    use orch_core::base::time::Timestamp;
+    use orch_core::networking::network::{Subnet, Vni};
     use orch_core::objects::SlotId;
     use orch_core::objects::network::NetworkSpec;
     use orch_core::objects::task::{NetworkAttachment, TaskOwner, TaskSpec, TaskStatus};
-    use orch_core::task_state::TaskState;
-    use orch_core::time::Timestamp;
+    use orch_core::tasks::task_state::TaskState;
 
     use super::super::ledger::Endpoint;
     use super::*;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 use orch_core::objects::Network;
 use orchd_loops::{Loop, Round, supervise};
 use orchd_trust::durable;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 use orchd_loops::round;
 
 use super::ledger::{LeaseState, Records};

@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Network;
 use orchd_link::ManagerClient;
 use orchd_loops::Loops;

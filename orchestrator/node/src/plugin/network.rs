@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 use orch_core::objects::Network;
 use orch_dataplane::Attachment;
 use serde_json::{Value, json};

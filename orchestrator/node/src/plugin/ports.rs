@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::network::{Backend, Family, Frontend, Pool, Protocol};
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::networking::network::{Backend, Family, Frontend, Pool, Protocol};
 use orch_core::objects::Network;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -13,12 +13,11 @@ use futures_util::future::join_all;
 use http::Request;
 use http::header::{CONNECTION, HOST};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
-use orch_core::http::traefik::{self, METRICS_ADDRESS, METRICS_PATH};
-use orch_core::http::traffic::{Counters, History};
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
+use orch_core::base::time::Timestamp;
+use orch_core::networking::http::traefik::{self, METRICS_ADDRESS, METRICS_PATH};
+use orch_core::networking::http::traffic::{Counters, History};
 use orch_core::objects::Task;
-use orch_core::time::Timestamp;
 use orch_core::usage::{FullTable, NodeSample, Refusal};
 use tokio::time::timeout;
 
@@ -136,19 +135,15 @@ async fn read_proxy(container: &str, pid: i64) -> (String, Option<Counters>) {
 
 async fn scrape(container: &str, pid: i64) -> Result<Counters> {
     let socket = crate::task_socket::open(container, pid, METRICS_ADDRESS.ip()).await?;
-    let stream = TokioIo::new(socket.connect(METRICS_ADDRESS).await?);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    let stream = socket.connect(METRICS_ADDRESS).await?;
     let request = Request::get(METRICS_PATH)
         .header(HOST, METRICS_ADDRESS.to_string())
         .header(CONNECTION, "close")
         .body(Empty::<Bytes>::new())?;
-    let exchange = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        ensure!(head.status.is_success(), "status {}", head.status);
-        let body = Limited::new(body, MAX_METRICS).collect().await;
-        body.map_err(|error| anyhow!(error))
-    };
-    let body = tokio::join!(exchange, connection).0?;
+    let (head, body) = orch_http::exchange(stream, request).await?.into_parts();
+    ensure!(head.status.is_success(), "status {}", head.status);
+    let body = Limited::new(body, MAX_METRICS).collect().await;
+    let body = body.map_err(|error| anyhow!(error))?;
     let parse = || traefik::counters(&String::from_utf8_lossy(&body.to_bytes()));
     Ok(tokio::task::spawn_blocking(parse).await?)
 }

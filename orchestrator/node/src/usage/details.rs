@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::objects::Task;
 use orch_core::usage::TaskDetails;
 

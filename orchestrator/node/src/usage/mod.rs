@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::node::NodeDescription;
 use orch_core::usage::{NodeSample, TaskDetails};
 use orchd_link::ManagerClient;
@@ -46,8 +46,7 @@ pub(crate) async fn report(
     client: ManagerClient,
 ) {
     let (mut sampler, mut sample) = (Sampler::new(Path::new(PROC)), None);
-    let (mut connections, mut needs_details) = (client.connections(), true);
-    let details = Details(assigned.clone());
+    let mut connections = client.connections();
     let mut clients = Observer::new(plane, engine);
     loop {
         // A new leader needs samples at once: it may have to replace the old one's tasks.
@@ -82,19 +81,10 @@ pub(crate) async fn report(
             continue;
         }
         let Some(sample) = &mut sample else { continue };
-        if needs_details {
-            for (id, details) in details.read().await {
-                sample
-                    .tasks
-                    .entry(id)
-                    .and_modify(|task| task.add_details(&details));
-            }
-        }
         clients.add_to(sample);
         sample.loop_faults = loop_faults::all(&orchd_loops::statuses());
-        match client.report_usage(sample).await {
-            Ok(needed) => needs_details = needed,
-            Err(error) => tracing::debug!(%error, "cannot report this node's usage"),
+        if let Err(error) = client.report_usage(sample).await {
+            tracing::debug!(%error, "cannot report this node's usage");
         }
     }
 }

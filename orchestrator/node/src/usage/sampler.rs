@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::objects::Task;
 use orch_core::usage::{Fill, NodeSample, PERIOD, TaskSample, WARM_UP};
 use orchd_trust::disk;
@@ -190,7 +190,6 @@ impl Running {
             memory: cgroup.working_set(),
             memory_pressure: cgroup.pressure("memory"),
             oom_kills: cgroup.oom_kills(),
-            ..TaskSample::default()
         };
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use orch_core::objects::task::{ContainerStatus, TaskOwner};
 use orch_core::objects::{Cause, Task};
-use orch_core::task_state::TaskState;
+use orch_core::tasks::task_state::TaskState;
 use orch_core::usage::{Fill, NodeSample, TaskSample, Transferred};
 use orchd_cluster::fixtures;
 use tempfile::TempDir;
@@ -109,23 +109,25 @@ fn cgroup_v2_gives_all_figures_and_the_limit_of_orchd_is_not_the_nodes() {
         (&file("pids.current"), "3\n"),
     ]);
     let tasks = [task()];
-    let (node, mut task) = machine.sample(&[
+    let (node, task) = machine.sample(&[
         (&file("cpu.stat"), "usage_usec 2000000\n"),
         ("stat", "cpu  210 0 110 5000 500 0 0 0\ncpu0 1\ncpu1 1\n"),
     ]);
-    assert_eq!((task.disk, task.network, task.pids), (None, None, None));
-    task.add_details(&super::details::read(machine.0.path(), &tasks)[&tasks[0].id]);
+    let details = super::details::read(machine.0.path(), &tasks)[&tasks[0].id];
     let transferred = |input, output| Some(Transferred { input, output });
     let expected = TaskSample {
         cpu: Some(500_000_000),
         memory: Some(4000),
         memory_pressure: Some(7),
         oom_kills: Some(2),
+    };
+    assert_eq!(task, expected);
+    let expected = orch_core::usage::TaskDetails {
         disk: transferred(11, 22),
         network: transferred(100, 200),
         pids: Some(3),
     };
-    assert_eq!(task, expected);
+    assert_eq!(details, expected);
     assert_eq!(node.memory, fill(2048 * MIB, 8192 * MIB));
     assert_eq!(node.cpu, fill(1_500_000_000, 2_000_000_000));
     assert_eq!(

@@ -3,14 +3,14 @@
 use std::io;
 use std::time::Duration;
 
-use orch_core::agent::volume::{Admission, Found, Marker, admission};
-use orch_core::dispatch::Assignment;
-use orch_core::ids::{NodeId, TaskId};
+use orch_core::base::ids::{NodeId, TaskId};
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::mount::MountSource;
 use orch_core::objects::options::volumes::Policy;
 use orch_core::objects::task::ContainerSpec;
 use orch_core::objects::volume::CurrentCopy;
 use orch_core::objects::{SlotId, Task, Volume};
+use orch_core::tasks::agent::volume::{Admission, Found, Marker, admission};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Layout, Volumes, on_disk};
@@ -297,7 +297,7 @@ mod tests {
 
     use orch_core::objects::mount::Mount;
     use orch_core::objects::task::TaskSpec;
-    use orch_core::task_state::DesiredState;
+    use orch_core::tasks::task_state::DesiredState;
 
     use super::*;
     use crate::fixture::{assigned_volume, current_copy, task_in};

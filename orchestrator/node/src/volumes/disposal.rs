@@ -1,4 +1,4 @@
-//! Deletes copies. It gathers the facts, and [`orch_core::agent::deletion`] decides.
+//! Deletes copies. It gathers the facts, and [`orch_core::tasks::agent::deletion`] decides.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,16 +8,16 @@ use std::time::Duration;
 use anyhow::Result;
 use axum::body::{Body, to_bytes};
 use http::Request;
-use orch_core::agent::deletion::{Case, Evidence, Verdict, decide};
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
 use orch_core::objects::Volume;
 use orch_core::objects::disk::{DiskCopy, DiskState, StagingSource};
 use orch_core::objects::operation::VolumeReport;
-use orchd_loops::long_round;
+use orch_core::tasks::agent::deletion::{Case, Evidence, Verdict, decide};
+use orchd_loops::{Backoff, long_round};
 use orchd_trust::durable;
 use tokio::time::timeout;
 
-use super::restic::Restic;
+use super::backups::restic::Restic;
 use super::worker::check_space;
 use super::{Layout, Volumes, on_disk};
 use crate::bulk;
@@ -53,7 +53,7 @@ impl Volumes {
     pub(super) async fn sweep(&self) {
         // Without an assignment, every partial copy would look abandoned.
         self.until(|_| true).await;
-        let (mut has_work, mut retry) = (true, FIRST_RETRY);
+        let (mut has_work, mut retry) = (true, Backoff::new(FIRST_RETRY, SWEEP_INTERVAL));
         loop {
             let assignment = self.assignment();
             let has_volumes = !assignment.volumes.is_empty();
@@ -62,11 +62,14 @@ impl Volumes {
                     .await
                     .unwrap_or(true);
             has_work = is_pending || has_volumes;
-            let interval = if is_pending { retry } else { SWEEP_INTERVAL };
-            retry = match self.next_change(&assignment, interval).await || !is_pending {
-                true => FIRST_RETRY,
-                false => (retry * 2).min(SWEEP_INTERVAL),
+            let interval = match is_pending {
+                true => retry.pause(),
+                false => SWEEP_INTERVAL,
             };
+            match self.next_change(&assignment, interval).await || !is_pending {
+                true => retry.reset(),
+                false => retry.grow(),
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
-use orch_core::agent::holder::volumes_to_hold;
+use orch_core::tasks::agent::holder::volumes_to_hold;
 use orchd_loops::{round, tick};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, watch};
 use tokio::time::{sleep, timeout};

@@ -1,7 +1,7 @@
 //! Reads the copies of a volume from its directory, with the note that each one has.
 //!
 //! A note is a file `NAME/orchd-notes/ID`. It does not move with the data, so no rename has to
-//! include it. Copies of 0.4.0 have none. All methods block.
+//! include it. A copy may lack one. All methods block.
 
 use std::fs;
 use std::io;
@@ -9,11 +9,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use orch_core::agent::volume::Marker;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
+use orch_core::base::time::Timestamp;
 use orch_core::objects::disk::{DiskCopy, DiskState, DiskVolume, StagingSource};
 use orch_core::objects::lineage::Lineage;
-use orch_core::time::Timestamp;
+use orch_core::tasks::agent::volume::Marker;
 use orchd_trust::durable;
 use serde::{Deserialize, Serialize};
 use walkdir::WalkDir;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use orch_core::agent::volume::{Marker, differences, is_superseded};
-use orch_core::dispatch::Assignment;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Volume;
 use orch_core::objects::disk::DiskVolume;
 use orch_core::objects::operation::{CopyEvent, VolumeReport};
+use orch_core::tasks::agent::volume::{Marker, differences, is_superseded};
 use orchd_loops::{long_round, tick};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;

@@ -17,9 +17,9 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use orch_content::unpack::RECORD;
-use orch_core::agent::volume::Marker;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
 use orch_core::objects::Labels;
+use orch_core::tasks::agent::volume::Marker;
 use orchd_trust::durable;
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! Tracked volumes on this node. [`orch_core::volume_lifecycle`] decides; rsync and restic copy.
+//! Tracked volumes on this node. [`orch_core::volumes::volume_lifecycle`] decides; rsync and restic
+//! copy.
 //!
 //! | Module | Subject |
 //! |---|---|
@@ -24,56 +25,42 @@
 //! | `sandbox` | confines the programs that read or write a container's files |
 
 mod admit;
-mod backup;
-mod captures;
-mod check;
-mod clone;
-mod copier;
-mod digest;
+pub mod backups;
 mod disposal;
-mod freeze;
 mod holder;
-mod hook;
 mod inventory;
-mod jobs;
 mod keeper;
 mod layout;
 mod lease;
-mod mirror;
 mod programs;
-mod protocol;
 #[cfg(test)]
 mod released;
 mod remap;
 mod removal;
 mod report;
-pub mod restic;
-mod retention;
 mod sandbox;
 mod scan;
-mod source;
-mod suspects;
-mod unverified;
+mod transfer;
 mod worker;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NodeId;
-use orch_core::lease::Renewal;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::volumes::lease::Renewal;
 use orchd_link::ManagerClient;
 use orchd_loops::Loops;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
+pub use backups::freeze::freeze;
 pub use disposal::EVIDENCE_PATH;
-pub use freeze::freeze;
 pub use layout::Layout;
 pub use programs::check_programs;
-pub use protocol::{OPERATIONS_PATH, UPGRADE_PROTOCOL};
 pub(crate) use report::describe;
 pub use scan::disk_usage;
+pub use transfer::protocol::{OPERATIONS_PATH, UPGRADE_PROTOCOL};
 
 use crate::engine::Engine;
 use crate::locks::Locks;
@@ -92,14 +79,14 @@ pub struct Volumes {
     locks: Locks<String>,
     /// By container. Held while a backup's hook has processes in it.
     hooks: Locks<String>,
-    baselines: source::Baselines,
-    captures: Arc<captures::Captures>,
+    baselines: transfer::source::Baselines,
+    captures: Arc<backups::captures::Captures>,
     /// The containers that a backup has paused.
     frozen: Arc<Mutex<BTreeSet<String>>>,
     /// When a client last began an exec.
     exec_at: watch::Sender<Option<Instant>>,
-    jobs: Arc<jobs::Jobs>,
-    retention: Arc<retention::Queue>,
+    jobs: Arc<backups::jobs::Jobs>,
+    retention: Arc<backups::retention::Queue>,
     /// Wakes the keeper when there is something new to report.
     changed: Arc<Notify>,
     /// Wakes the report of the disk.

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use orch_core::agent::volume::Marker;
 use orch_core::objects::disk::DiskState;
+use orch_core::tasks::agent::volume::Marker;
 
 use super::layout::{Description, Layout};
 
@@ -22,7 +22,7 @@ fn description(release: &str, name: &str) -> Description {
 
 #[test]
 fn each_marker_of_each_release_keeps_its_meaning() {
-    for release in ["62a85642", "a1800206"] {
+    for release in ["62a85642", "a1800206", "9c00a3b6"] {
         let active = description(release, "Active");
         let id = active.marker.copy().unwrap().clone();
         assert_eq!(active.labels["kind"], "db");
@@ -38,9 +38,15 @@ fn each_marker_of_each_release_keeps_its_meaning() {
 }
 
 #[test]
-fn old_copies_of_the_fifth_release_keep_their_lineage() {
+fn old_copies_of_each_release_keep_their_lineage() {
+    for release in ["a1800206", "9c00a3b6"] {
+        assert_lineages_are_kept(release);
+    }
+}
+
+fn assert_lineages_are_kept(release: &str) {
     let root = tempfile::tempdir().unwrap();
-    let archive = markers("a1800206").join("volume.tar.xz");
+    let archive = markers(release).join("volume.tar.xz");
     let mut tar = Command::new("tar");
     tar.arg("-xJf").arg(archive).arg("-C").arg(root.path());
     assert!(tar.status().unwrap().success());

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::disk::{DiskCopy, DiskState, DiskVolume, StagingSource};
 use orch_core::objects::options::files::FilesMode;
 use orch_core::objects::{HostVolumes, Task};
-use orch_core::time::Timestamp;
 use orchd_loops::round;
 use tokio::time::{Instant, timeout};
 

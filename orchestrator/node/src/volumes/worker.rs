@@ -11,7 +11,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
 use orch_core::objects::Operation;
 use orch_core::objects::operation::{OperationEvent, Phase, Progress, VolumeReport, Work};
 use orch_units::decimal_size;
@@ -19,8 +19,8 @@ use orchd_loops::panics;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::copier::Copier;
 use super::layout::sync_file_system;
+use super::transfer::copier::Copier;
 use super::{Layout, Volumes, on_disk};
 
 /// Bytes that a copy never takes, so that the Raft log and the engine on the same disk continue.

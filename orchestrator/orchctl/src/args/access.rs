@@ -81,7 +81,7 @@ pub struct TokenCreate {
     #[arg(long, value_name = "DURATION")]
     pub expires: Option<Lifetime>,
     /// Also write a file for "docker context import", with a client certificate for this token
-    #[arg(long = "context-file", alias = "context", value_name = "FILE")]
+    #[arg(long = "context-file", value_name = "FILE")]
     pub context: Option<PathBuf>,
     /// The token's name
     pub name: String,

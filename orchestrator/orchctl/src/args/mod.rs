@@ -6,31 +6,23 @@
 )]
 
 mod access;
-mod address;
-mod compose;
-mod compose_data;
-mod compose_deployed;
 mod connection;
 mod context;
 #[cfg(test)]
 mod documented;
 mod file;
-mod forward;
 mod help;
-mod http;
 mod image;
-mod net;
-mod network;
+mod networking;
 mod node;
 mod notify;
 mod plan;
-mod policy;
+mod projects;
 #[cfg(test)]
 mod released;
 mod schedule;
 mod service;
 mod service_spec;
-mod stack;
 mod swarm;
 mod system;
 mod task;
@@ -47,36 +39,40 @@ use clap::{
 };
 
 pub use access::{ApiCommand, Audit, TokenCommand, TokenCreate, TokenUpdate};
-pub use address::AddressCommand;
-pub use compose::{
-    Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeCreate, ComposeDown, ComposePull,
-    ComposeRun, ComposeUp, DataFrom, ProjectFlags, ProtectionFlags, Pull, RemovedImages,
-};
-pub use compose_data::{BackupsCommand, ComposeBackup, ComposeRestore};
-pub use compose_deployed::{
-    ComposeImages, ComposeLogs, ComposePort, ComposePs, ComposeRm, ComposeWait, DeployedCommand,
-    ImagesFormat, Process, Scale, StopTimeout,
-};
 pub use connection::{ConnectionFlags, PRECEDENCE};
 pub use context::ContextCommand;
 pub use file::{FileCommand, FileCreate, FileInspect, FileUpdate};
-pub use forward::{ComposeForward, Forward, PortPair};
-pub use http::{
+pub use image::ImageCommand;
+pub use networking::address::AddressCommand;
+pub use networking::forward::{ComposeForward, Forward, PortPair};
+pub use networking::http::{
     BalancerFlags, CertificateCommand, HttpCommand, HttpEnable, MiddlewareCommand, NameListFlags,
     TraefikFlags,
 };
-pub use image::ImageCommand;
-pub use net::{Flows, NetCommand, NetDrops, NetList, NetServices, NetTrace};
-pub use network::{
+pub use networking::net::{Flows, NetCommand, NetDrops, NetList, NetServices, NetTrace};
+pub use networking::network::{
     NetworkCommand, NetworkConnect, NetworkCreate, NetworkInspect, NetworkList, NetworkPrune,
     NetworkRemove, NetworkUpdate,
 };
+pub use networking::policy::{BanCommand, PolicyCommand};
 pub use node::{
     DrainOrder, MemberCommand, NodeAdd, NodeCommand, NodeInspect, NodePs, NodeRemove, NodeUpdate,
 };
 pub use notify::NotifyCommand;
 pub use plan::{Plan, PlanCommand, PlanService};
-pub use policy::{BanCommand, PolicyCommand};
+pub use projects::compose::{
+    Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeCreate, ComposeDown, ComposePull,
+    ComposeRun, ComposeUp, DataFrom, ProjectFlags, ProtectionFlags, Pull, RemovedImages,
+};
+pub use projects::compose_data::{BackupsCommand, ComposeBackup, ComposeRestore};
+pub use projects::compose_deployed::{
+    ComposeImages, ComposeLogs, ComposePort, ComposePs, ComposeRm, ComposeWait, DeployedCommand,
+    ImagesFormat, Process, Scale, StopTimeout,
+};
+pub use projects::stack::{
+    ComposeFiles, HistoryFlags, ResolveImage, RollbackTarget, StackCommand, StackDeploy,
+    StackPrune, StackPs, StackVerb,
+};
 pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};
 pub use service::{
     LogFlags, ServiceCommand, ServiceCreate, ServiceInspect, ServicePs, ServiceRollback,
@@ -85,10 +81,6 @@ pub use service::{
 pub use service_spec::{
     CreateLists, HealthFlags, HostFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags,
     UpdateFlags, UpdateLists,
-};
-pub use stack::{
-    ComposeFiles, HistoryFlags, ResolveImage, RollbackTarget, StackCommand, StackDeploy,
-    StackPrune, StackPs, StackVerb,
 };
 pub use swarm::{
     Availability, BackupScheduleCommand, JoinToken, SetAddress, SwarmAdopt, SwarmCa, SwarmCommand,
@@ -197,7 +189,7 @@ pub enum Command {
     /// Display a live stream of task resource usage statistics
     Stats(Stats),
     /// Print a login link for the web UI, or serve it on this machine
-    #[command(name = "ui", alias = "page")]
+    #[command(name = "ui")]
     Page(Page),
     /// Get a message when something breaks
     #[command(subcommand)]

@@ -89,10 +89,11 @@ pub struct NodeAdd {
     /// release or the mirror in `ORCH_RELEASE_URL`]
     #[arg(long, value_name = "FILE")]
     pub package: Vec<Deb>,
-    /// Back up the cluster, and upgrade these hosts one at a time
+    /// Back up the cluster, and upgrade these hosts one at a time, or together if the
+    /// cluster is older than 0.6.0
     #[arg(long)]
     pub upgrade: bool,
-    /// Do not ask for confirmation, not even before the last node of an upgrade
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
     /// Debian or Ubuntu servers, as USER@HOST[:PORT] or by their names in the SSH configuration.

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::http::NameListFlags;
+use super::networking::http::NameListFlags;
 
 const FORMATS: [&str; 5] = ["json", "slack", "ntfy", "alertmanager", "heartbeat"];
 

@@ -1,4 +1,4 @@
-//! The commands and flags of each release still exist and take what they took.
+//! The commands and flags of 0.6.0 still exist and take what they took.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,6 +7,9 @@ use std::path::Path;
 use clap::{Command, CommandFactory};
 
 use super::Cli;
+
+/// What 0.7.0 has removed, each with all that is below it.
+const REMOVED: [&str; 2] = ["orchctl page", "orchctl token create --context"];
 
 /// Every name that a flag has, of a command and of those below it, and whether it takes a value.
 fn flags(command: &Command, path: &str, found: &mut BTreeSet<String>) {
@@ -35,13 +38,16 @@ fn flags(command: &Command, path: &str, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn flags_of_each_release_still_exist() {
+fn released_flags_still_exist_unless_they_are_listed_as_removed() {
     let mut now = BTreeSet::new();
     flags(&Cli::command(), "orchctl", &mut now);
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    for release in ["f15e996", "b183286", "da33f5c5", "62a85642", "a1800206"] {
-        let then = fs::read_to_string(golden.join(release).join("flags.txt")).unwrap();
-        let lost: Vec<&str> = then.lines().filter(|line| !now.contains(*line)).collect();
-        assert!(lost.is_empty(), "{release}: {lost:#?}");
-    }
+    let then = fs::read_to_string(golden.join("9c00a3b6/flags.txt")).unwrap();
+    let is_removed = |line: &str| {
+        let mut rests = REMOVED.iter().filter_map(|name| line.strip_prefix(name));
+        rests.any(|rest| rest.is_empty() || rest.starts_with(' '))
+    };
+    let is_wrong = |line: &&str| now.contains(*line) == is_removed(line);
+    let wrong = Vec::from_iter(then.lines().filter(is_wrong));
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }

@@ -3,6 +3,7 @@
 use std::{error, io, path::PathBuf};
 
 use hyper::StatusCode;
+use orch_api_types::release::Mismatch;
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +69,14 @@ pub enum Error {
     /// A manager was lost after a write had been sent to it.
     #[error("{0}\nThe change may have been made, so it was not sent to another manager")]
     Unconfirmed(Box<Self>),
+    /// The daemon has another release than this orchctl.
+    #[error("{host}: {mismatch}")]
+    OtherRelease {
+        /// The daemon, and the context that it comes from.
+        host: String,
+        /// Which side is older.
+        mismatch: Mismatch,
+    },
     /// The daemon refused.
     #[error("Error response from daemon: {message}{hint}")]
     Daemon {
@@ -138,6 +147,7 @@ impl Error {
     /// Whether the daemon has refused the request for a reason that a retry would not change.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Daemon { status, .. } if status.is_client_error())
+            || matches!(self, Self::OtherRelease { .. })
     }
 
     /// Whether the daemon said that the caller's role does not allow it.

@@ -22,6 +22,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fitness {
     Ready,
+    /// It has another release than this orchctl, and so takes few changes.
+    OtherRelease,
     /// No leader confirms its state. It can still answer reads.
     Stale,
     /// It does not know the token or the probe.
@@ -127,6 +129,7 @@ impl Failover {
             status if status.is_server_error() => Fitness::Unavailable,
             status if !status.is_success() => Fitness::Refusing,
             _ if response.headers.contains_key(header::WARNING) => Fitness::Stale,
+            _ if candidate.program().mismatch().is_some() => Fitness::OtherRelease,
             _ => Fitness::Ready,
         })
     }

@@ -28,11 +28,11 @@ use http_body_util::{BodyExt, Full, StreamBody, combinators::BoxBody};
 use hyper::{
     Method, Request, Response, StatusCode,
     body::{Frame, Incoming},
-    client::conn::http1,
     header,
 };
 use hyper_util::rt::TokioIo;
-use orch_api_types::without_nulls;
+use orch_api_types::{release::needs_same_release, without_nulls};
+use orch_http::exchange;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -51,7 +51,7 @@ pub use suggestion::{name, objects};
 use crate::output;
 use failover::Failover;
 use patience::answered;
-use transport::Transport;
+use transport::{Program, Transport};
 
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -113,6 +113,15 @@ impl Client {
     /// The daemon that this client talks to, for other programs.
     pub async fn endpoint(&self) -> Result<Endpoint, Error> {
         self.daemons.endpoint().await
+    }
+
+    /// Fails if the daemon is an orchd of another release. Pings it unless it has responded.
+    pub async fn check_release(&self) -> Result<(), Error> {
+        if self.daemons.transport().await?.program() == Program::Unknown {
+            // Boxed, because `send` calls this function.
+            Box::pin(self.get("/_ping").send()).await?;
+        }
+        self.daemons.transport().await?.check_release()
     }
 
     /// A read from the Engine API. Paths name no version of it, which means the daemon's newest.
@@ -197,6 +206,18 @@ impl Call<'_> {
         self
     }
 
+    /// Sets a body with one JSON value on each line, which is sent as they come.
+    pub fn lines(
+        mut self,
+        values: impl Stream<Item = impl Serialize> + Send + Sync + 'static,
+    ) -> Self {
+        let frames = futures_util::StreamExt::map(values, |value| {
+            Ok(Frame::data((serde_json::to_string(&value)? + "\n").into()))
+        });
+        self.body = Some(("application/x-ndjson", StreamBody::new(frames).boxed()));
+        self
+    }
+
     /// Sends, and decodes the answer.
     pub async fn json<T: DeserializeOwned>(self) -> Result<T, Error> {
         let what = format!("{} {}", self.method, self.target);
@@ -220,15 +241,6 @@ impl Call<'_> {
     /// Sends, and returns the body of a successful answer as a stream.
     pub async fn stream(self) -> Result<Incoming, Error> {
         self.response().await.map(Response::into_body)
-    }
-
-    /// Like [`Self::stream`], for a log. `None` if its lines have no frames.
-    pub async fn framed_log(self) -> Result<Option<LogStream>, Error> {
-        let (head, body) = self.query("framed", "1").response().await?.into_parts();
-        let kind = head.headers.get(header::CONTENT_TYPE);
-        let is_framed =
-            kind.is_some_and(|kind| kind == "application/vnd.docker.multiplexed-stream");
-        Ok(is_framed.then(|| LogStream::new(body, false)))
     }
 
     /// Sends, and takes the connection over for the input and the output of a process.
@@ -264,7 +276,8 @@ impl Call<'_> {
         let is_unknown = String::from_utf8_lossy(&body).contains("page not found");
         let hint = match status == StatusCode::NOT_FOUND || is_ambiguous {
             true if is_unknown && target.starts_with("/orch/") => {
-                " (the daemon is an older orchd or not orchd: see `orchctl version`)".to_owned()
+                " (the daemon is not orchd, or has another version: see `orchctl version`)"
+                    .to_owned()
             }
             // Boxed, because `hint` sends a request by this function too.
             true => Box::pin(suggestion::hint(client, &target)).await,
@@ -277,8 +290,14 @@ impl Call<'_> {
     async fn send(mut self) -> Result<(Transport, Response<Incoming>), Error> {
         let daemons = &self.client.daemons;
         let is_repeatable = self.method.is_safe() && self.body.is_none();
+        let path = self.target.split('?').next().unwrap_or_default();
+        // The web UI's scripts come from the daemon itself.
+        let is_bound = !self.is_same_origin && needs_same_release(self.method.as_str(), path);
         let mut is_first = true;
         loop {
+            if is_bound && !is_repeatable {
+                self.client.check_release().await?;
+            }
             let transport = daemons.transport().await?;
             output::debug(&format!(
                 "{} {} to {}",
@@ -296,7 +315,14 @@ impl Call<'_> {
                     .map_err(|source| transport.broken(source))
             };
             let error = match Box::pin(answered(&transport, answer)).await {
-                Ok(response) => return Ok((transport, response)),
+                Ok(response) => {
+                    transport.note_program(response.headers());
+                    // A read is judged by its own response, which saves a request.
+                    if is_bound && is_repeatable {
+                        transport.check_release()?;
+                    }
+                    return Ok((transport, response));
+                }
                 Err(error) => error,
             };
             if matches!(error, Error::Request(_)) || !daemons.give_up(&transport).await {
@@ -375,16 +401,6 @@ pub fn decode<T: DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
 /// Decodes a part of an answer. `null` counts as absent, so that the models only need `default`.
 pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, serde_json::Error> {
     serde_json::from_value(without_nulls(value))
-}
-
-async fn exchange(
-    connection: Box<dyn transport::Stream>,
-    request: Request<Payload>,
-) -> Result<Response<Incoming>, hyper::Error> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
-    // The connection ends with its only response, whose body has its errors.
-    tokio::spawn(connection.with_upgrades());
-    sender.send_request(request).await
 }
 
 /// Docker's error shape is `{"message": ...}`; anything else is shown as it came.

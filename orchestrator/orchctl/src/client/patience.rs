@@ -69,6 +69,7 @@ pub async fn probe(transport: &Transport, path: &str) -> Result<Parts, Error> {
     let (head, body) = answer
         .map_err(|source| transport.broken(source))?
         .into_parts();
+    transport.note_program(&head.headers);
     body.collect().await.map_err(Error::Http)?;
     Ok(head)
 }

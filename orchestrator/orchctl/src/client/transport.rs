@@ -3,10 +3,12 @@
 use std::{
     io,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
+use hyper::{HeaderMap, header};
+use orch_api_types::release::{Mismatch, Release};
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
@@ -32,6 +34,27 @@ const PORTS: (u16, u16) = (2375, 2376);
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+/// The program that has sent the latest response.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Program {
+    /// Nothing has responded yet.
+    #[default]
+    Unknown,
+    Orchd(Release),
+    /// Such as Docker Engine.
+    Other,
+}
+
+impl Program {
+    /// The difference, if it is an orchd of another release than this orchctl.
+    pub fn mismatch(self) -> Option<Mismatch> {
+        match self {
+            Self::Orchd(release) => Mismatch::between(Release::OWN, release),
+            Self::Unknown | Self::Other => None,
+        }
+    }
+}
+
 /// Opens connections to one daemon.
 #[derive(Clone)]
 pub struct Transport {
@@ -40,6 +63,7 @@ pub struct Transport {
     /// The address to use, if the host's name has several.
     address: Option<SocketAddr>,
     ssh: Arc<OnceLock<Ssh>>,
+    program: Arc<Mutex<Program>>,
 }
 
 impl Transport {
@@ -52,6 +76,7 @@ impl Transport {
             tls,
             address: None,
             ssh: Arc::default(),
+            program: Arc::default(),
         })
     }
 
@@ -66,6 +91,7 @@ impl Transport {
             tls: self.tls.clone(),
             address: None,
             ssh: Arc::default(),
+            program: Arc::default(),
         }
     }
 
@@ -77,6 +103,7 @@ impl Transport {
         {
             all.extend(addresses.map(|address| Self {
                 address: Some(address),
+                program: Arc::default(),
                 ..self.clone()
             }));
         }
@@ -94,6 +121,29 @@ impl Transport {
 
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
+    }
+
+    pub fn program(&self) -> Program {
+        *self.program.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Learns the program from the headers of a response. It changes during an upgrade.
+    pub fn note_program(&self, headers: &HeaderMap) {
+        let server = headers.get(header::SERVER);
+        let release = server.and_then(|text| Release::of_program("orchd", text.to_str().ok()?));
+        *self.program.lock().unwrap_or_else(PoisonError::into_inner) =
+            release.map_or(Program::Other, Program::Orchd);
+    }
+
+    /// Fails if the latest response came from an orchd of another release.
+    pub fn check_release(&self) -> Result<(), Error> {
+        match self.program().mismatch() {
+            Some(mismatch) => Err(Error::OtherRelease {
+                host: self.shown(),
+                mismatch,
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Opens a connection.

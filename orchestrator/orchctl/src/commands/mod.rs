@@ -54,7 +54,9 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Http(command) => http::run(&client()?, command).await,
         Command::Certificate(command) => http::certificate(&client()?, command).await,
         Command::Volume(command) => volume::run(&client()?, command).await,
-        Command::Stack(StackVerb::Prune(args)) => compose::prune::run(client()?, &args).await,
+        Command::Stack(StackVerb::Prune(args)) => {
+            compose::removal::prune::run(client()?, &args).await
+        }
         Command::Stack(StackVerb::History { stack, flags }) => {
             compose::history::list(&client()?, &stack, &flags).await
         }

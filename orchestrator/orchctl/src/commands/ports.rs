@@ -42,7 +42,7 @@ pub async fn confirm(client: &Client, ports: Vec<PlannedPort>, is_agreed: bool) 
     let call = client
         .post_orch("/ports/check")
         .body(&PortCheck { ports })?;
-    // A daemon before 0.6.0 refuses the request, and other errors recur in the deployment.
+    // An error recurs in the deployment.
     let found: PortHolders = call.json().await.unwrap_or_default();
     for node in &found.missing_nodes {
         let line = format!("warning: cannot check whether the ports are free on {node}");

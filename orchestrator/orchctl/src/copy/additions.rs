@@ -1,33 +1,29 @@
 //! Adds the new files of a container's directory to the local one that it was copied from.
 //!
-//! The archive is not trusted. Nothing is written outside of the local directory: a name has no
-//! `..`, and an entry goes only into a directory that an earlier entry has made or found to be a
-//! real one. Nothing is replaced, and a file gets its name only when it is complete.
+//! The archive is not trusted, and the rules of [`Target`] keep it in the local directory. Nothing
+//! is replaced, and a file gets its name only when it is complete.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufRead as _, BufReader, Read};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, lchown, symlink};
-use std::path::{Component, Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::os::unix::fs::{DirBuilderExt as _, lchown, symlink};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use tar::{Archive, Entry, Header};
 
-use super::unpack::{SET_ID, Unfinished, finish_folder};
+use super::unpack::{Target, Unfinished, link_of, set_time_and_mode};
 
 const BUFFER: usize = 64 << 10;
 
 /// A local directory or file, of which a container has a copy.
 #[derive(Debug)]
 pub struct Original {
-    root: PathBuf,
+    target: Target,
     /// The paths in it at which the container has other mounts.
     covered: Vec<PathBuf>,
     /// What it had before the container started. If a user deletes that, it must not come back.
     before: BTreeSet<PathBuf>,
-    /// The directories that entries may go into. Those that are new have their header.
-    directories: BTreeMap<PathBuf, Option<Header>>,
     added: usize,
     left: BTreeSet<PathBuf>,
 }
@@ -58,11 +54,12 @@ impl Original {
                 before.insert(path);
             }
         }
+        let mut target = Target::new(root.to_owned(), false);
+        target.enter(root, None);
         Self {
-            root: root.to_owned(),
+            target,
             covered,
             before,
-            directories: BTreeMap::from([(root.to_owned(), None)]),
             added: 0,
             left: BTreeSet::new(),
         }
@@ -70,22 +67,22 @@ impl Original {
 
     /// Whether it is a single file, whose archive has nothing else.
     pub fn is_file(&self) -> bool {
-        self.root.is_file()
+        self.target.root.is_file()
     }
 
     /// Adds what it lacks of an archive of the copy's content. That is on disk when this returns.
     pub fn add_from(mut self, archive: impl Read) -> Result<Additions> {
-        let is_file = self.is_file();
+        let (is_file, root) = (self.is_file(), self.target.root.clone());
         if !is_file {
-            let created = fs::create_dir_all(&self.root);
-            created.with_context(|| format!("cannot create {}", self.root.display()))?;
+            let created = fs::create_dir_all(&root);
+            created.with_context(|| format!("cannot create {}", root.display()))?;
         }
         let (mut archive, mut missing) = (Archive::new(Unfinished(archive)), self.before.clone());
         for entry in archive.entries()? {
             let mut entry = entry?;
             if is_file {
-                if !has_content(&self.root, &mut entry)? {
-                    self.left.insert(self.root.clone());
+                if !has_content(&root, &mut entry)? {
+                    self.left.insert(root.clone());
                 }
             } else if let Some(path) = self.path_of(&entry.path()?)? {
                 missing.remove(&path);
@@ -93,15 +90,9 @@ impl Original {
                 added.with_context(|| format!("cannot write {}", path.display()))?;
             }
         }
-        // Last, and from the inside, because a directory's mode may forbid writing into it.
-        for (path, header) in self.directories.iter().rev() {
-            if let Some(header) = header {
-                let finished = keep_owner(path, header).and_then(|()| finish_folder(path, header));
-                finished.with_context(|| format!("cannot write {}", path.display()))?;
-            }
-        }
+        self.target.finish(keep_owner)?;
         if self.added > 0 {
-            sync(&self.root).with_context(|| format!("cannot write {}", self.root.display()))?;
+            sync(&root).with_context(|| format!("cannot write {}", root.display()))?;
         }
         missing.retain(|path| {
             let is_skipped = |outer: &PathBuf| path.starts_with(outer);
@@ -117,23 +108,14 @@ impl Original {
 
     /// The local path for a name in the archive; `None` if there is nothing to do for it.
     fn path_of(&self, name: &Path) -> Result<Option<PathBuf>> {
-        let refusal = || format!("the archive is refused: {name:?} is outside its directories");
-        let parts = name.components();
-        ensure!(
-            parts.clone().all(|part| part != Component::ParentDir),
-            refusal()
-        );
-        let mut path = self.root.clone();
-        path.extend(parts.filter(|part| matches!(part, Component::Normal(_))));
-        if path == self.root
+        let path = self.target.join(name)?;
+        if path == self.target.root
             || self.covered.iter().any(|other| path.starts_with(other))
             || path.ancestors().any(|outer| self.left.contains(outer))
         {
             return Ok(None);
         }
-        let parent = path.parent().unwrap_or(&path);
-        ensure!(self.directories.contains_key(parent), refusal());
-        Ok(Some(path))
+        self.target.path_of(name).map(Some)
     }
 
     fn add(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> Result<()> {
@@ -151,7 +133,7 @@ impl Original {
             None => self.create(entry, path)?,
             Some(local) if kind.is_dir() => {
                 if local.is_dir() {
-                    self.directories.entry(path.to_owned()).or_default();
+                    self.target.enter(path, None);
                 }
                 local.is_dir()
             }
@@ -177,7 +159,7 @@ impl Original {
         let kind = header.entry_type();
         if kind.is_dir() {
             DirBuilder::new().mode(0o700).create(path)?;
-            self.directories.insert(path.to_owned(), Some(header));
+            self.target.enter(path, Some(header));
             return Ok(true);
         }
         if kind.is_hard_link() {
@@ -189,17 +171,13 @@ impl Original {
             symlink(link_of(entry)?, path)?;
             keep_owner(path, &header)?;
         } else {
-            let directory = path.parent().unwrap_or(&self.root);
+            let directory = path.parent().unwrap_or(&self.target.root);
             let mut file = tempfile::Builder::new()
                 .prefix(".orchctl-")
                 .tempfile_in(directory)?;
             io::copy(&mut BufReader::with_capacity(BUFFER, entry), &mut file)?;
             keep_owner(file.path(), &header)?;
-            let mode = Permissions::from_mode(header.mode()? & 0o7777 & !SET_ID);
-            file.as_file().set_permissions(mode)?;
-            if let Some(time) = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?)) {
-                file.as_file().set_modified(time)?;
-            }
+            set_time_and_mode(file.as_file(), &header)?;
             file.persist_noclobber(path)
                 .map_err(|failed| failed.error)?;
         }
@@ -212,11 +190,6 @@ impl Original {
         let first = self.path_of(&link_of(entry)?)?;
         Ok(first.filter(|first| first.symlink_metadata().is_ok_and(|found| found.is_file())))
     }
-}
-
-fn link_of(entry: &Entry<'_, impl Read>) -> Result<PathBuf> {
-    let link = entry.link_name()?.context("the link has no target")?;
-    Ok(link.into_owned())
 }
 
 /// Whether a local file has this content. One that the user cannot read has not.

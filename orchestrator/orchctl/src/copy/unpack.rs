@@ -20,23 +20,15 @@ use super::Place;
 
 /// The copies belong to the user of orchctl, so a container's program must not get that user's
 /// rights by these bits.
-pub(super) const SET_ID: u32 = 0o6000;
+const SET_ID: u32 = 0o6000;
 
 /// Unpacks an archive at `place`. `is_named` says that all names in it begin with that of the
 /// source, which the place's name replaces.
 pub fn unpack(archive: impl Read, is_named: bool, place: &Place) -> Result<()> {
-    let mut target = Target {
-        root: place
-            .folder
-            .components()
-            .chain(place.name.components())
-            .collect(),
-        is_named,
-        folders: BTreeMap::new(),
-    };
-    let keeps_root = place.name.as_os_str().is_empty();
-    if keeps_root {
-        target.folders.insert(target.root.clone(), None);
+    let root = place.folder.components().chain(place.name.components());
+    let mut target = Target::new(root.collect(), is_named);
+    if place.name.as_os_str().is_empty() {
+        target.enter(&target.root.clone(), None);
     }
     let mut archive = Archive::new(Unfinished(archive));
     archive.set_preserve_permissions(true);
@@ -47,14 +39,7 @@ pub fn unpack(archive: impl Read, is_named: bool, place: &Place) -> Result<()> {
         let added = target.add(&mut entry, &path);
         added.with_context(|| format!("cannot write {}", path.display()))?;
     }
-    // Last, and from the inside, because a folder's mode may forbid writing into it.
-    for (path, header) in target.folders.iter().rev() {
-        if let Some(header) = header {
-            finish_folder(path, header)
-                .with_context(|| format!("cannot write {}", path.display()))?;
-        }
-    }
-    Ok(())
+    target.finish(|_, _| Ok(()))
 }
 
 /// Writes an archive to `out` as it is. Fails if it is incomplete.
@@ -67,8 +52,10 @@ pub fn pass_on(archive: impl Read, out: impl Write) -> Result<()> {
     Ok(tee.1.flush()?)
 }
 
-struct Target {
-    root: PathBuf,
+/// Where the entries of an archive may go.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub root: PathBuf,
     is_named: bool,
     /// The folders that entries may go into, with their headers. A folder that only gets the
     /// source's content has none, and keeps its mode.
@@ -76,21 +63,52 @@ struct Target {
 }
 
 impl Target {
-    /// The local path for a name in the archive.
-    fn path_of(&self, name: &Path) -> Result<PathBuf> {
-        let parts = name.components();
-        let climbs = parts.clone().any(|part| part == Component::ParentDir);
-        let parts = parts.filter(|part| matches!(part, Component::Normal(_)));
+    pub fn new(root: PathBuf, is_named: bool) -> Self {
+        Self {
+            root,
+            is_named,
+            folders: BTreeMap::new(),
+        }
+    }
+
+    /// The local path for a name in the archive. Only [`Self::path_of`] proves that it is safe.
+    pub fn join(&self, name: &Path) -> Result<PathBuf> {
+        let climbs = name.components().any(|part| part == Component::ParentDir);
+        ensure!(!climbs, refusal(name));
+        let parts = name
+            .components()
+            .filter(|part| matches!(part, Component::Normal(_)));
         let mut path = self.root.clone();
         path.extend(parts.skip(self.is_named.into()));
+        Ok(path)
+    }
+
+    /// The local path for a name in the archive, if an entry may go there.
+    pub fn path_of(&self, name: &Path) -> Result<PathBuf> {
+        let path = self.join(name)?;
         let has_folder = path
             .parent()
             .is_some_and(|parent| self.folders.contains_key(parent));
-        ensure!(
-            !climbs && (has_folder || path == self.root),
-            "the archive is refused: {name:?} is outside its directories"
-        );
+        ensure!(has_folder || path == self.root, refusal(name));
         Ok(path)
+    }
+
+    /// Lets entries go into a real folder. With a header, it gets that mode and time at the end.
+    pub fn enter(&mut self, folder: &Path, header: Option<Header>) {
+        self.folders.entry(folder.to_owned()).or_insert(header);
+    }
+
+    /// Gives the folders their owners, times and modes. Last, and from the inside, because a
+    /// folder's mode may forbid writing into it.
+    pub fn finish(&self, set_owner: fn(&Path, &Header) -> io::Result<()>) -> Result<()> {
+        for (path, header) in self.folders.iter().rev() {
+            if let Some(header) = header {
+                set_owner(path, header)
+                    .and_then(|()| set_time_and_mode(&File::open(path)?, header))
+                    .with_context(|| format!("cannot write {}", path.display()))?;
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> Result<()> {
@@ -103,10 +121,9 @@ impl Target {
             (Some(true), true) | (Some(false) | None, false) => {}
         }
         if kind.is_dir() {
-            let folder = self.folders.entry(path.to_owned());
-            folder.or_insert_with(|| Some(entry.header().clone()));
+            self.enter(path, Some(entry.header().clone()));
         } else if kind.is_hard_link() {
-            let first = self.path_of(&entry.link_name()?.context("the link has no target")?)?;
+            let first = self.path_of(&link_of(entry)?)?;
             if was_folder.is_some() {
                 fs::remove_file(path)?;
             }
@@ -121,14 +138,20 @@ impl Target {
     }
 }
 
-pub(super) fn finish_folder(path: &Path, header: &Header) -> io::Result<()> {
+fn refusal(name: &Path) -> String {
+    format!("the archive is refused: {name:?} is outside its directories")
+}
+
+pub(super) fn link_of(entry: &Entry<'_, impl Read>) -> Result<PathBuf> {
+    let link = entry.link_name()?.context("the link has no target")?;
+    Ok(link.into_owned())
+}
+
+pub(super) fn set_time_and_mode(file: &File, header: &Header) -> io::Result<()> {
     if let Some(time) = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?)) {
-        File::open(path)?.set_modified(time)?;
+        file.set_modified(time)?;
     }
-    fs::set_permissions(
-        path,
-        Permissions::from_mode(header.mode()? & 0o7777 & !SET_ID),
-    )
+    file.set_permissions(Permissions::from_mode(header.mode()? & 0o7777 & !SET_ID))
 }
 
 /// An archive whose end mark has not been read yet, so that the end of its bytes is an error.

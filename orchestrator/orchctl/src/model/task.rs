@@ -87,19 +87,13 @@ pub struct TaskStatus {
     pub state: String,
     pub message: String,
     pub err: String,
-    /// Only orchd has this field, from 0.5 on. Use [`Self::cause`].
+    /// Why the task waits or has failed. Only orchd has this field.
     pub cause: Option<Cause>,
     pub port_status: PortStatus,
     pub container_status: Option<ContainerStatus>,
 }
 
 impl TaskStatus {
-    /// Why the task waits or has failed.
-    pub fn cause(&self) -> Option<Cause> {
-        let derived = || Cause::of_released(&self.state, &self.message, &self.err);
-        self.cause.or_else(derived)
-    }
-
     /// The health of its container, while that runs and its check only reports.
     pub fn health(&self) -> Option<Check> {
         self.container_status.as_ref()?.health
@@ -112,14 +106,14 @@ impl TaskStatus {
 
     /// The message, while it has the progress of a pull or a transfer.
     pub fn progress(&self) -> Option<&str> {
-        let is_fetching = matches!(self.cause(), Some(Cause::Pulling | Cause::Fetching));
+        let is_fetching = matches!(self.cause, Some(Cause::Pulling | Cause::Fetching));
         (is_fetching && self.state == "preparing").then_some(&self.message)
     }
 
     /// Whether the task has come up, and has ended by itself since.
     pub fn has_run_and_ended(&self) -> bool {
         self.state == "complete"
-            || (self.state == "failed" && self.cause().is_none_or(Cause::follows_start))
+            || (self.state == "failed" && self.cause.is_none_or(Cause::follows_start))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api_types::Healthcheck;
-use orch_stack::readiness::{Baseline, FailureKind, Goal, Mode, Readiness, ServiceView, judge};
+use orch_project::readiness::{Baseline, FailureKind, Goal, Mode, Readiness, ServiceView, judge};
 use serde_json::Value;
 
 use super::snapshot::service_view;

@@ -17,7 +17,7 @@ use std::{
 use anyhow::bail;
 use jiff::Timestamp;
 use orch_api_types::orch::Rehearsal;
-use orch_stack::readiness::Sleep;
+use orch_project::readiness::Sleep;
 
 pub use converge::{Progress, Verdict, Wish, observe};
 pub use display::Display;
@@ -146,7 +146,7 @@ pub async fn wait<T>(
     }
 }
 
-/// Whether the swarm is a rehearsal. Docker and older daemons have none.
+/// Whether the swarm is a rehearsal. Docker has none.
 pub async fn rehearsal(client: &Client) -> Rehearsal {
     let response = client.get("/orch/swarm/rehearsal").json().await;
     response.unwrap_or_default()

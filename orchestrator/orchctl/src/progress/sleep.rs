@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use orch_api_types::orch::{Sleep, SleepPhase};
 use orch_common::labels::sleep::AFTER;
-use orch_stack::readiness;
+use orch_project::readiness;
 
 use super::POLL;
 use crate::client::{Client, segment};
@@ -132,7 +132,7 @@ pub async fn wake_for(client: &Client, task: &str) -> Result<()> {
         sleep.services.contains(&service)
             && (sleep.phase.is_stopped() || sleep.phase == SleepPhase::Closing)
     };
-    // Workers and older daemons do not know, and the caller's next request reports other errors.
+    // Workers do not know, and the caller's next request reports other errors.
     let group = find(client, "service", &service).await.ok().flatten();
     let Some(Sleep { name, .. }) = group.filter(is_needed) else {
         return Ok(());

@@ -1,13 +1,13 @@
-//! Shows a service from the API to [`orch_stack::readiness::judge`].
+//! Shows a service from the API to [`orch_project::readiness::judge`].
 
 use std::time::Duration;
 
 use anyhow::Result;
 use orch_api_types::ServiceSpec;
 use orch_common::labels::endpoint::DRAIN;
-use orch_stack::Names;
-use orch_stack::labels::is_stopped;
-use orch_stack::readiness::{
+use orch_project::Names;
+use orch_project::labels::is_stopped;
+use orch_project::readiness::{
     Desired, Mode, ServiceView, State, TaskView, Update, UpdateState, health_check_time,
 };
 use serde_json::{Value, json};
@@ -106,7 +106,7 @@ pub fn task_view(task: &Task) -> TaskView {
         },
         is_current: true,
         is_lost: false,
-        cause: status.cause(),
+        cause: status.cause,
         exit_code: status
             .container_status
             .as_ref()

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use orch_compose::Node;
+use orch_stack_file::Node;
 use serde_json::json;
 
 use super::directory::Directory;

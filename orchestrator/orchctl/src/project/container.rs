@@ -8,7 +8,7 @@ use orch_common::labels::container::{CPU_SHARES, DOMAIN_NAME, POST_START, PRE_ST
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Project, Service, entries, take, text};
+use super::{Service, entries, take, text};
 
 /// The runtime that every engine has.
 const DEFAULT_RUNTIME: &str = "runc";
@@ -35,19 +35,6 @@ impl From<WrittenHook> for Hook {
             user: written.user,
             privileged: written.privileged,
             working_dir: written.working_dir,
-        }
-    }
-}
-
-impl Project {
-    /// Leaves out what only tunes a container, and needs feature level 6.
-    pub fn leave_out_cpu_shares(&mut self) {
-        for service in self.services.values_mut() {
-            let labels = service.keys.get_mut("labels");
-            if labels.is_some_and(|labels| !take(labels, CPU_SHARES).is_null()) {
-                let warning = "cpu_shares has no effect until every node has orchd 0.6.0";
-                service.warnings.push(warning.to_owned());
-            }
         }
     }
 }

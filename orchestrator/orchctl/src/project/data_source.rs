@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use orch_api_types::orch::NodeVolume;
 use orch_common::labels::files::FILES_MODE;
-use orch_stack::Names;
+use orch_project::Names;
 
 use super::Project;
 use super::directory::Kind;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use orch_stack::Names;
-use orch_stack::graph::{Condition, Dependencies, Dependency, Graph};
-use orch_stack::selection::Declared;
+use orch_project::Names;
+use orch_project::graph::{Condition, Dependencies, Dependency, Graph};
+use orch_project::selection::Declared;
 use serde::Deserialize;
 
 use super::{Project, cluster_name};

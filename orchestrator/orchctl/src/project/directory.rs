@@ -10,7 +10,7 @@ use orch_common::labels::files::FILES_MODE as MODE;
 use orch_common::labels::files::FILES_SYNC as SYNC;
 use orch_content::Digest;
 use orch_content::pack::SINGLE_FILE;
-use orch_stack::labels::CONTENT;
+use orch_project::labels::CONTENT;
 use serde::{Deserialize, Serialize};
 
 /// Label of a volume: [`Version::plain`], if that differs from the archive.

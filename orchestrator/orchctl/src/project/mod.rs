@@ -50,14 +50,14 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jiff::Timestamp;
 pub use orch_common::labels::container::NO_NETWORK;
 use orch_common::labels::container::{EXPOSE, HEALTH, OWN_NAMES, REPLICA_NAME};
-use orch_compose::{Document, Node, Options, Source};
+use orch_stack_file::{Document, Node, Options, Source};
 use serde_json::{Map, Value, json};
 
 pub use configs::ConfigFile;
 pub use keys::PullPolicy;
 pub use mounts::normalized;
 pub use nested::{Local, Surroundings};
-pub use orch_stack::labels::{
+pub use orch_project::labels::{
     ANONYMOUS, DIRECTORY, EARLIER_IMAGES, IMAGE_CREATED, IMAGE_ID, ONE_OFF, PROJECT, SERVICE,
 };
 pub use placement::{data_apart, data_away_from};
@@ -145,10 +145,6 @@ pub struct Plan {
     pub home: Option<String>,
     /// By service: what distinguishes its anonymous volumes from those of its removed predecessors.
     pub generations: BTreeMap<String, String>,
-    /// Whether a node lacks feature level 5, and with it Compose's health checks.
-    pub is_below_level_5: bool,
-    /// Whether a node lacks feature level 6, and with it sidecars.
-    pub is_below_level_6: bool,
 }
 
 /// The image that a service runs.
@@ -291,12 +287,7 @@ impl Project {
             if let Some(image) = image {
                 image.write_labels(&mut keys["deploy"]["labels"]);
             }
-            if plan.is_below_level_6 {
-                namespaces::drop_shareable_ipc(&mut keys["labels"]);
-            }
-            if !plan.is_below_level_5 {
-                service.write_level_5_labels((&self.name, name), &mut keys["labels"]);
-            }
+            service.write_compose_labels((&self.name, name), &mut keys["labels"]);
             if let Some(needed) = keys.get_mut("depends_on").and_then(Value::as_object_mut) {
                 let all = std::mem::take(needed).into_iter();
                 let kept = all.filter(|(name, _)| selected.contains(name));
@@ -333,7 +324,7 @@ impl Project {
             variables: &|_| None,
             interpolate: false,
         };
-        let document = orch_compose::load(
+        let document = orch_stack_file::load(
             &[Source {
                 name: "",
                 bytes: json.as_bytes(),
@@ -387,7 +378,7 @@ impl Project {
 impl Service {
     /// As under Compose, a check only reports and may use the service's own name, and each replica
     /// has a name. Docker Compose takes only containers with its `config-hash` label for its own.
-    fn write_level_5_labels(&self, (project, name): (&str, &str), labels: &mut Value) {
+    fn write_compose_labels(&self, (project, name): (&str, &str), labels: &mut Value) {
         labels[PROJECT] = json!(project);
         labels[SERVICE] = json!(name);
         if labels[REPLICA_NAME].is_null() {

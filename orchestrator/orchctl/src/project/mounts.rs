@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail, ensure};
-use orch_compose::Node;
+use orch_stack_file::Node;
 use serde_json::{Value, json};
 
 use super::directory::{Directory, Kind};

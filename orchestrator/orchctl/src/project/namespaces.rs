@@ -4,7 +4,7 @@
 use orch_common::labels::namespace::{
     CGROUP, HOST, IPC, NETWORK, PID, PREFIX, SERVICE_PREFIX, SHAREABLE, USER, UTS,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::proxies::is_route;
 use super::{Project, Service, entries, items, take, text};
@@ -161,12 +161,5 @@ impl Service {
     /// Whether it has one of its node's namespaces, other than the network.
     pub(super) fn has_host_namespace(&self) -> bool {
         entries(&self.keys["labels"]).any(|(label, mode)| label.starts_with(PREFIX) && mode == HOST)
-    }
-}
-
-/// Removes what a cluster below feature level 6 would refuse, and has no use for without sidecars.
-pub(super) fn drop_shareable_ipc(labels: &mut Value) {
-    if labels[IPC] == SHAREABLE {
-        take(labels, IPC);
     }
 }

@@ -43,8 +43,6 @@ pub struct Surroundings<'a> {
     pub removed: &'a FormerMounts,
     /// The volumes of all nodes. Those of a node that does not respond have no labels.
     pub volumes: &'a [NodeVolume],
-    /// Whether a node may not create directories in its volumes.
-    pub is_below_level_5: bool,
 }
 
 /// A directory that contains another path of the project.
@@ -130,10 +128,8 @@ impl Project {
     pub fn nest(&mut self, found: &Surroundings<'_>) -> Result<()> {
         let mut errors = Vec::new();
         self.follow_renames(found);
-        if !found.is_below_level_5 {
-            self.follow_moved_subpaths(found);
-            self.recall(found)?;
-        }
+        self.follow_moved_subpaths(found);
+        self.recall(found)?;
         let mut keys = Vec::from_iter(self.directories.keys().cloned());
         keys.sort_by_key(|key| self.directories[key].path.components().count());
         for key in keys {
@@ -195,10 +191,7 @@ impl Project {
         let is_reserved = |outer: &Outer| {
             self.has_overlay(outer, found) || outer.subpath == Path::new(SINGLE_FILE)
         };
-        if found.exists(&self.volume_of(key))
-            || found.is_below_level_5
-            || outers.iter().any(is_reserved)
-        {
+        if found.exists(&self.volume_of(key)) || outers.iter().any(is_reserved) {
             return Ok(None);
         }
         let existing = outers.iter().find(|outer| {
@@ -391,8 +384,6 @@ impl Project {
             || self.directories[&outer.key].stated == Some(Kind::Files);
         let reason = if self.has_overlay(outer, found) {
             return None;
-        } else if found.is_below_level_5 {
-            "Joining them needs feature level 5"
         } else if users.iter().any(|name| self.is_global(name)) {
             "A global service has a copy on each node"
         } else if exists && self.directories[key].is_writable && !is_declared {

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use orch_api_types::ServiceSpec;
-use orch_stack::labels::FLAG;
-use orch_stack::record::Record;
+use orch_project::labels::FLAG;
+use orch_project::record::Record;
 use serde_json::json;
 
 use super::{Project, Service};

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use orch_api_types::release::Release;
 use orch_common::address::is_public;
 
 use super::firewall::Firewall;
@@ -20,6 +21,14 @@ impl Version {
         let mut numbers = text.split(|letter: char| !letter.is_ascii_digit());
         let mut next = || numbers.next()?.parse().ok();
         Some(Self(next()?, next()?, next().unwrap_or(0)))
+    }
+
+    /// Without the patch number.
+    pub fn release(self) -> Release {
+        Release {
+            major: self.0,
+            minor: self.1,
+        }
     }
 }
 

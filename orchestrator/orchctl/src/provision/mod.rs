@@ -6,6 +6,7 @@ mod facts;
 mod firewall;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::net::IpAddr;
 
@@ -14,6 +15,7 @@ use orch_common::address::is_public;
 pub use encryption::{Encryption, encrypting_commands};
 pub use facts::{Cluster, Deb, Host, Member, Membership, Role, Version};
 pub use firewall::{Firewall, MANAGER_PORT};
+pub use upgrade::{Pace, can_back_up, quorum_obstacle, unfinished_upgrade};
 
 const OLDEST_KERNEL: Version = Version(6, 1, 0);
 /// A new cluster with fewer nodes gets one manager, because two survive no failure either.
@@ -22,6 +24,8 @@ const MANAGERS: usize = 3;
 /// What the user has asked for.
 #[derive(Debug, Clone, Default)]
 pub struct Request {
+    /// The version of this program.
+    pub orchctl: Version,
     /// The packages to choose from.
     pub packages: Vec<Deb>,
     /// Whether an older orchd is replaced.
@@ -63,12 +67,7 @@ pub enum Action {
     /// Makes it a manager. This comes last, so that a failed join does not leave two managers.
     Promote,
     /// Upgrades a node.
-    Upgrade {
-        /// The new orchd.
-        package: Deb,
-        /// Whether no node is left on the old version, so that the feature level can rise.
-        is_last: bool,
-    },
+    Upgrade(Deb),
 }
 
 /// An action, with the index of its host.
@@ -106,19 +105,30 @@ pub fn plan(
             Err(reason) => refusals.push(format!("{}: {reason}", host.login)),
         }
     }
-    refusals.extend(unreachable_manager(cluster).filter(|_| request.upgrade));
+    // Only upgrades are for members. They come first, and among the managers those that are down,
+    // whose return helps the quorum.
+    steps.sort_by_key(|(index, _)| {
+        let node = cluster.member(&hosts[*index]);
+        let rank = node.map(|node| (node.role == Role::Worker, node.is_up, node.role));
+        (rank.is_none(), rank)
+    });
+    let members = steps
+        .iter()
+        .map(|(index, _)| cluster.member(&hosts[*index]));
+    let upgraded = Vec::from_iter(members.flatten());
+    // A refused host has no step, and would count as one that was not named.
+    if refusals.is_empty() {
+        refusals.extend(upgrade::obstacle(cluster, &upgraded, request.orchctl));
+    }
+    if hosts.iter().any(|host| host.membership == Membership::Free) {
+        refusals.extend(upgrade::join_obstacle(cluster, &upgraded, request.orchctl));
+    }
     if let Encryption::Refuse(reason) = encryption {
         refusals.push(reason);
     }
     if !refusals.is_empty() {
         return Err(refusals);
     }
-    // Only upgrades are for members. They come first.
-    steps.sort_by_key(|(index, _)| {
-        let role = cluster.member(&hosts[*index]).map(|node| node.role);
-        (role.is_none(), role)
-    });
-    mark_last(&mut steps, hosts, cluster);
     steps.extend(promotions(hosts, cluster, request));
     for (index, host) in hosts.iter().enumerate() {
         steps.extend(
@@ -173,14 +183,6 @@ pub fn spare_managers<'a>(
         return Vec::new();
     }
     possible.iter().map(|(index, _)| &hosts[*index]).collect()
-}
-
-/// Why no node may be restarted now.
-pub fn unreachable_manager(cluster: &Cluster) -> Option<String> {
-    let name = &cluster.managers().find(|node| !node.is_up)?.hostname;
-    Some(format!(
-        "manager {name} is unreachable or locked: start, unlock or remove it first"
-    ))
 }
 
 /// Why a host must be left alone.
@@ -251,10 +253,17 @@ fn addition(
         architecture(host)?;
         actions.push(Action::Prepare);
     }
-    if host.installed.is_none() || request.upgrade {
-        let package = package(host, request)?;
-        actions
-            .extend((host.installed < Some(package.version)).then_some(Action::Install(package)));
+    match host.installed {
+        Some(installed) if !request.upgrade => {
+            upgrade::check_installed(installed, request.orchctl)?
+        }
+        installed => {
+            let package = package(host, request)?;
+            upgrade::check_package(&package, installed.unwrap_or_default(), request.orchctl)?;
+            if installed < Some(package.version) {
+                actions.push(Action::Install(package));
+            }
+        }
     }
     let address = host.address.ok_or(
         "it has no address for the cluster: name an interface that has one with --advertise-addr",
@@ -268,20 +277,10 @@ fn upgrade(host: &Host, node: &Member, request: &Request) -> Result<Option<Actio
         return Ok(None);
     }
     let package = package(host, request)?;
-    let (newest, offered) = (
-        node.version.max(host.installed.unwrap_or_default()),
-        package.version,
-    );
-    if newest > offered {
-        return Err(format!(
-            "it has orchd {newest}, and the package only {offered}: downgrade with apt"
-        ));
-    }
-    let is_done = node.version == offered && host.installed == Some(offered);
-    Ok((!is_done).then_some(Action::Upgrade {
-        package,
-        is_last: false,
-    }))
+    let newest = node.version.max(host.installed.unwrap_or_default());
+    upgrade::check_package(&package, newest, request.orchctl)?;
+    let is_done = node.version == package.version && host.installed == Some(package.version);
+    Ok((!is_done).then_some(Action::Upgrade(package)))
 }
 
 fn architecture(host: &Host) -> Result<&str, &'static str> {
@@ -307,23 +306,6 @@ fn package(host: &Host, request: &Request) -> Result<Deb, String> {
              the HTTPS directory of a release's downloads"
         )
     })
-}
-
-/// Marks the upgrade after which no node has the cluster's oldest version.
-fn mark_last(steps: &mut [Step], hosts: &[Host], cluster: &Cluster) {
-    let versions = || cluster.nodes.iter().map(|node| node.version);
-    let oldest = versions().min();
-    let mut left = versions()
-        .filter(|version| Some(*version) == oldest)
-        .count();
-    for (index, action) in steps {
-        if let Action::Upgrade { is_last, .. } = action
-            && cluster.member(&hosts[*index]).map(|node| node.version) == oldest
-        {
-            left -= 1;
-            *is_last = left == 0;
-        }
-    }
 }
 
 fn promotions(hosts: &[Host], cluster: &Cluster, request: &Request) -> Vec<Step> {
@@ -372,7 +354,7 @@ pub fn describe(host: &Host, action: &Action) -> String {
         }
         Action::Join(address) => format!("join as {address}{nat}"),
         Action::Promote => "promote to manager".to_owned(),
-        Action::Upgrade { package, .. } => format!("upgrade to {}", package.version),
+        Action::Upgrade(package) => format!("upgrade to {}", package.version),
     };
     format!("{}: {what}", host.hostname)
 }

@@ -40,7 +40,9 @@ fn survey(scene: &str) -> (Vec<Host>, Cluster) {
             .contains("ufw")
             .then(|| Firewall::Ufw("eth0".to_owned()));
         if let Some((_, role)) = role {
-            let version = Version(0, if words.contains("new") { 10 } else { 9 }, 0);
+            let minors = [("old", 9), ("ancient", 5), ("future", 11)];
+            let minor = minors.into_iter().find(|(word, _)| words.contains(word));
+            let version = Version(0, minor.map_or(10, |(_, minor)| minor), 0);
             host.installed.get_or_insert(version);
             cluster.nodes.push(Member {
                 id: name.clone(),
@@ -65,6 +67,7 @@ fn survey(scene: &str) -> (Vec<Host>, Cluster) {
 
 fn request(flags: &str) -> Request {
     Request {
+        orchctl: Version(0, 10, 0),
         packages: vec!["out/orchd_0.10.0_amd64.deb".parse().unwrap()],
         upgrade: flags == "--upgrade",
         as_managers: flags == "--manager",
@@ -92,8 +95,8 @@ fn planned(scene: &str, flags: &str) -> String {
             Action::RecordAddress(_) => "record",
             Action::Join(_) => "join",
             Action::Promote => "promote",
-            Action::Upgrade { is_last: false, .. } => "up",
-            Action::Upgrade { is_last: true, .. } => "last",
+            Action::Upgrade(_) if Pace::of(&cluster) == Pace::Together => "all",
+            Action::Upgrade(_) => "up",
         };
         hosts[index].login.replace('n', verb)
     };
@@ -116,20 +119,27 @@ fn plan_has_what_is_left_to_do() {
         ("leader, follower, follower", "", ""),
         ("leader unnamed,,", "", "deb2 join2 deb3 join3"),
         ("leader, follower down unnamed, worker,", "--manager", "deb4 join4 promote3 promote4"),
-        ("leader, orchd=0.9.0", "", "join2"),
-        ("orchd=0.9.0, leader", "--upgrade", "last2 deb1 join1"),
-        ("worker, leader, follower, follower", "--upgrade", "up3 up4 up2 last1"),
-        ("leader, follower new, follower", "--upgrade", "up3 last1"),
-        ("leader, worker down unnamed", "--upgrade", "up1"),
-        ("leader orchd=0.10.0", "--upgrade", "last1"),
-        ("leader new", "--upgrade", ""),
+        ("leader, orchd=0.10.1", "", "join2"),
+        ("leader old, worker old", "", ""),
+        ("orchd=0.9.0, leader old", "--upgrade", "up2 deb1 join1"),
+        ("worker old, leader old, follower old, follower old", "--upgrade", "up3 up4 up2 up1"),
+        ("leader old, follower, follower old", "--upgrade", "up3 up1"),
+        ("leader old, worker ancient down unnamed", "--upgrade", "up1"),
+        ("leader, follower, follower old down unnamed, worker old", "--upgrade", "up4"),
+        ("leader old, follower old, follower old down", "--upgrade", "up3 up2 up1"),
+        ("leader old, follower, follower, follower, follower down unnamed", "--upgrade", "up1"),
+        ("leader ancient, worker ancient, worker ancient down unnamed", "--upgrade", "all1 all2"),
+        ("leader, follower ancient down, worker ancient down", "--upgrade", "up2 up3"),
+        ("leader unnamed, worker ancient", "--upgrade", "all2"),
+        ("leader old orchd=0.10.0", "--upgrade", "up1"),
+        ("leader", "--upgrade", ""),
         ("leader, worker,,", "agreed", "deb3 join3 deb4 join4 promote2 promote3"),
         ("ufw ungrouped=me", "", "deb1 init1 group1"),
         (", ufw", "--open-firewall", "open2 deb1 init1 deb2 join2"),
         ("public", "terminal", "deb1 encrypt1"),
         ("public", "", "deb1 init1"),
         ("leader nat recorded, nat", "", "deb2 join2 record2"),
-        ("leader nat", "--upgrade", "last1"),
+        ("leader old nat", "--upgrade", "up1"),
     ];
     for (scene, flags, expected) in cases {
         assert_eq!(planned(scene, flags), expected, "{scene} {flags}");
@@ -154,8 +164,15 @@ fn unsuitable_hosts_are_all_refused_before_any_step() {
         ("leader plain, public", "terminal", "network update --encrypted back &&"),
         ("offline", "", "--advertise-addr"),
         ("leader, follower locked", "--upgrade", "n2: it is a locked manager"),
-        ("leader, follower down unnamed", "--upgrade", "manager n2 is unreachable"),
-        ("leader orchd=0.11.0", "--upgrade", "downgrade with apt"),
+        ("leader old, follower down unnamed", "--upgrade", "manager n2 is unreachable"),
+        ("leader old, follower, follower down unnamed", "--upgrade", "quorum while n1 restarts"),
+        ("leader ancient, worker ancient unnamed", "--upgrade", "together: also name n2"),
+        ("leader future", "--upgrade", "downgrades are not supported"),
+        ("leader, orchd=0.11.0", "--upgrade", "n2: it has orchd 0.11.0, and the package only"),
+        ("leader, orchd=0.9.0", "", "n2: it has orchd 0.9.0, but this is orchctl 0.10.0: pass"),
+        ("leader old,", "", "manager n1: orchd 0.9 is older than orchctl 0.10: upgrade the"),
+        ("leader old unnamed,", "--upgrade", "upgrade the cluster"),
+        ("leader future,", "", "upgrade orchctl to 0.11"),
     ];
     for (scene, flags, expected) in cases {
         let refusals = planned(scene, flags);
@@ -226,8 +243,37 @@ fn growing_cluster_is_offered_three_managers_and_never_two() {
 
 #[test]
 fn upgrade_to_the_installed_version_says_that_it_does_nothing() {
-    let (hosts, cluster) = survey("leader new, worker");
+    let (hosts, cluster) = survey("leader, worker old");
     let about = |index: usize| notes(&hosts[index], &cluster, &request("--upgrade")).concat();
     assert!(about(0).contains("n1 already has orchd 0.10.0"));
     assert_eq!(about(1), "");
+}
+
+#[test]
+fn package_of_another_release_than_orchctl_is_refused() {
+    let mut request = request("--upgrade");
+    request.orchctl = Version(0, 9, 0);
+    let (hosts, cluster) = survey("leader old");
+    let refusals = plan(&hosts, &cluster, &request).unwrap_err().concat();
+    assert!(refusals.contains("use both from the same release"));
+}
+
+#[test]
+fn backup_is_taken_only_while_no_running_manager_has_the_new_version() {
+    let package = &request("").packages[0];
+    for (scene, expected) in [
+        ("leader old, worker", true),
+        ("leader old, follower down", true),
+        ("leader old, follower", false),
+    ] {
+        assert_eq!(can_back_up(&survey(scene).1, package), expected, "{scene}");
+    }
+}
+
+#[test]
+fn upgrade_is_unfinished_while_an_older_node_is_up() {
+    let rest = |scene| unfinished_upgrade(&survey(scene).1, Version(0, 10, 0));
+    assert_eq!(rest("leader, worker old down"), None);
+    let left = rest("leader, worker old, worker old").unwrap();
+    assert!(left.ends_with("next: n2, n3"), "{left}");
 }

@@ -1,7 +1,7 @@
 //! Stops and starts a service by its spec, as `compose stop` and `compose start` do.
 
 use orch_api_types::ServiceSpec;
-use orch_stack::labels::StopSwitch;
+use orch_project::labels::StopSwitch;
 
 /// The parts of a spec that say whether it is stopped.
 pub fn stop_switch(spec: &mut ServiceSpec) -> StopSwitch<'_> {

@@ -1,6 +1,6 @@
 //! Turns files into one that means the same in any folder.
 
-use orch_compose::{Diagnostic, Document, Fields, Map, Node, Value};
+use orch_stack_file::{Diagnostic, Document, Fields, Map, Node, Value};
 
 use super::{Project, container};
 

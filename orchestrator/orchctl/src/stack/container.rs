@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use orch_api_types::{ContainerSpec, Healthcheck, Ulimit};
-use orch_compose::{Diagnostic, Fields, Source};
+use orch_stack_file::{Diagnostic, Fields, Source};
 
 use super::declared::Declared;
 use super::{Project, mounts, security, texts};
@@ -63,7 +63,7 @@ pub(super) fn environment(
             None => env_file(Fields::of(node, name.as_str())?)?,
         };
         let text = match (project.read)(Path::new(path)) {
-            Ok(bytes) => orch_compose::text_of(Source {
+            Ok(bytes) => orch_stack_file::text_of(Source {
                 name: path,
                 bytes: &bytes,
             })?,

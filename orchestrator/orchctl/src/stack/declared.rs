@@ -6,7 +6,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orch_api_types::{DriverConfig, VolumeOptions};
-use orch_compose::{Diagnostic, Fields};
+use orch_stack_file::{Diagnostic, Fields};
 use serde_json::{Value, json};
 
 use super::{Project, texts};

@@ -4,7 +4,7 @@ use orch_api_types::{
     GenericResource, Job, Mode, Nothing, Placement, Preference, Replicated, ResourceAmounts,
     Resources, RestartPolicy, ServiceSpec, UpdateConfig,
 };
-use orch_compose::{Diagnostic, Fields};
+use orch_stack_file::{Diagnostic, Fields};
 
 use crate::container_options::{nanos, owned};
 use crate::flags::{Bytes, NanoCpus, SwapBytes};

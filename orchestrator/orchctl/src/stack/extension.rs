@@ -1,7 +1,7 @@
 //! Warns of `x-orch` in a stack file. Like `docker stack deploy`, a stack ignores it.
 
 use orch_common::labels::volumes::{BACKUP, RECOVER_MAX_LOSS, REPOSITORY};
-use orch_compose::{Diagnostic, Node};
+use orch_stack_file::{Diagnostic, Node};
 
 /// A warning for each key of `x-orch` in a file as it was written.
 pub fn ignored_extensions(file: &Node) -> Vec<Diagnostic> {
@@ -32,7 +32,7 @@ pub fn ignored_extensions(file: &Node) -> Vec<Diagnostic> {
 
 #[cfg(test)]
 mod tests {
-    use orch_compose::Source;
+    use orch_stack_file::Source;
 
     use super::*;
 
@@ -42,7 +42,7 @@ mod tests {
 services:
   cache: {x-orch: {backup: false}}
   db: {x-orch: {recover: {max-loss: 1h}}}";
-        let file = orch_compose::parse(Source { name: "", bytes }).unwrap();
+        let file = orch_stack_file::parse(Source { name: "", bytes }).unwrap();
         let warnings = ignored_extensions(&file);
         assert_eq!(warnings.len(), 2);
         assert!(warnings[0].words.contains(REPOSITORY));

@@ -34,13 +34,13 @@ use std::io;
 use std::path::Path;
 
 use orch_api_types::Labels;
-use orch_compose::{Diagnostic, Document, Fields, Node};
+use orch_stack_file::{Diagnostic, Document, Fields, Node};
 
 pub use complete::complete;
 pub use declared::{Network, StoredFile};
 pub use extension::ignored_extensions;
-pub use orch_stack::graph::Condition;
-pub use orch_stack::labels::{IMAGE, NAMESPACE};
+pub use orch_project::graph::Condition;
+pub use orch_project::labels::{IMAGE, NAMESPACE};
 pub use service::Service;
 
 /// A stack's name, and what its files refer to.

@@ -1,7 +1,7 @@
 //! What a service's containers mount.
 
 use orch_api_types::{BindOptions, Mount, TmpfsOptions, VolumeOptions};
-use orch_compose::{Diagnostic, Fields};
+use orch_stack_file::{Diagnostic, Fields};
 
 use super::declared::Declared;
 use super::mode;

@@ -5,7 +5,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orch_api_types::{Privileges, Seccomp};
-use orch_compose::{Diagnostic, Fields};
+use orch_stack_file::{Diagnostic, Fields};
 
 use super::Project;
 

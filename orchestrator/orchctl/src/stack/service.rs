@@ -10,8 +10,8 @@ use orch_common::labels::container::DEVICES;
 use orch_common::labels::container::PRIVILEGED;
 use orch_common::labels::container::SECURITY_OPT;
 use orch_common::labels::sleep::{AFTER, DEPENDS_ON};
-use orch_compose::{Diagnostic, Fields, Node, Place};
-use orch_stack::graph::{Condition, Dependency};
+use orch_project::graph::{Condition, Dependency};
+use orch_stack_file::{Diagnostic, Fields, Node, Place};
 
 use super::declared::{Declared, StoredFile};
 use super::{IMAGE, container, deploy, mode, texts};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use orch_api_types::{ContainerSpec, Mount, ServiceSpec};
 use orch_common::labels::sleep::{AFTER, DEPENDS_ON};
-use orch_stack::protection::routes;
+use orch_project::protection::routes;
 
 use super::NAMESPACE;
 use super::servers::Server;

@@ -1,6 +1,6 @@
 //! Files give the same result as with docker.
 
-use orch_compose::{Options, Source};
+use orch_stack_file::{Options, Source};
 use serde_json::{Value, json};
 
 use super::*;
@@ -22,7 +22,7 @@ fn read_bytes(bytes: &[u8]) -> Result<Stack, String> {
         variables: &variable,
         interpolate: true,
     };
-    let document = orch_compose::load(&[source], options).map_err(|error| error.to_string())?;
+    let document = orch_stack_file::load(&[source], options).map_err(|error| error.to_string())?;
     let project = Project {
         name: "shop",
         profiles: &["debug".to_owned()],
@@ -152,7 +152,7 @@ fn env_files_with_byte_order_marks_or_in_utf_16_are_read() {
             variables: &variable,
             interpolate: true,
         };
-        let document = orch_compose::load(&[source], options).unwrap();
+        let document = orch_stack_file::load(&[source], options).unwrap();
         let project = Project {
             name: "shop",
             profiles: &[],
@@ -460,7 +460,7 @@ services: {v: {image: x, deploy: *all},
 /// Replaces each value of a file by others, one at a time.
 #[test]
 fn errors_about_wrong_values_in_a_stack_file_always_name_their_place() {
-    let file = include_str!("../../../compose/fuzz/examples/everything.yml");
+    let file = include_str!("../../../stack-file/fuzz/examples/everything.yml");
     let lines: Vec<&str> = file.lines().collect();
     let mut refused = 0;
     for (index, line) in lines.iter().enumerate() {

@@ -5,7 +5,7 @@
 
 use std::time::SystemTime;
 
-use orch_core::ids::TokenId;
+use orch_core::base::ids::TokenId;
 use orch_core::objects::cluster::RootCa;
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use orch_core::cluster::trust;
 use orch_core::objects::Cluster;
 use orch_core::objects::cluster::RootCa;
-use orch_core::trust;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -201,7 +201,7 @@ fn same_name(name: &X509Name<'_>) -> Result<DistinguishedName, PkiError> {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::ids::{ClusterId, NodeId};
+    use orch_core::base::ids::{ClusterId, NodeId};
     use orch_core::objects::node::Role;
 
     use super::*;

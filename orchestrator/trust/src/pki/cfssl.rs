@@ -3,23 +3,21 @@
 //! Owns requests, answers and the connection. `signing` decides what to request, and checks the
 //! certificates.
 
+use std::error::Error;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
+use http::header::CONTENT_TYPE;
 use http::uri::Scheme;
 use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use super::{PkiError, pem, tls};
+use crate::https;
 
 /// Time limit for all external CAs together: shorter than a node waits for its certificate.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -27,7 +25,6 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const MAX_ANSWER: usize = 256 * 1024;
 /// Characters of an answer that an error shows.
 const MAX_SHOWN: usize = 200;
-const HTTPS_PORT: u16 = 443;
 
 /// A request to sign a key, in the form that Docker Swarm sends.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -113,8 +110,6 @@ enum Failure {
     Untrusted(String),
     #[error("no answer within {0:?}")]
     TimedOut(Duration),
-    #[error("{0}")]
-    Broken(#[from] hyper::Error),
     #[error("it refuses: {0}")]
     Refused(String),
     #[error("it answers {0}: {1}")]
@@ -144,12 +139,12 @@ pub async fn sign(
 ) -> Result<CertificateDer<'static>, PkiError> {
     let body =
         serde_json::to_string(order).map_err(|e| PkiError::crypto("cannot write a request", e))?;
-    let tls = TlsConnector::from(Arc::new(tls));
+    let client = https::client(Some(tls));
     let patience = PATIENCE / u32::try_from(urls.len().max(1)).unwrap_or(u32::MAX);
     let mut failures = Vec::new();
     for url in urls {
         let asked = async {
-            let certificate = ask(&parse_url(url)?, &tls, body.clone()).await?;
+            let certificate = ask(&parse_url(url)?, &client, body.clone()).await?;
             check(&certificate)?;
             Ok(certificate)
         };
@@ -168,30 +163,14 @@ pub async fn sign(
 
 async fn ask(
     url: &Uri,
-    tls: &TlsConnector,
+    client: &https::Client<Full<Bytes>>,
     body: String,
 ) -> Result<CertificateDer<'static>, Failure> {
-    let host = url.host().unwrap_or_default();
-    // URLs have brackets around an IPv6 address.
-    let name = host.trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((name, url.port_u16().unwrap_or(HTTPS_PORT))).await?;
-    let server = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-    let stream = tls.connect(server, stream).await.map_err(unbelieved)?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "the connection to an external CA ended");
-        }
-    });
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
-    let authority = url.authority().map_or(host, |authority| authority.as_str());
-    let request = Request::post(path)
-        .header(HOST, authority)
+    let request = Request::post(url)
         .header(CONTENT_TYPE, "application/json")
         .body(Full::<Bytes>::from(body))
         .map_err(io::Error::other)?;
-    let response = sender.send_request(request).await?;
+    let response = client.request(request).await.map_err(|e| cause_of(&e))?;
     let status = response.status();
     let body = Limited::new(response.into_body(), MAX_ANSWER).collect();
     let body = body.await.map_err(io::Error::other)?.to_bytes();
@@ -199,11 +178,15 @@ async fn ask(
 }
 
 /// Separates certificate and TLS errors from those of the network.
-fn unbelieved(error: io::Error) -> Failure {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
-    match inner {
-        Some(inner) => Failure::Untrusted(tls::reason(inner)),
-        None => Failure::Unreachable(error),
+fn cause_of(error: &(dyn Error + 'static)) -> Failure {
+    if let Some(error) = error.downcast_ref() {
+        return Failure::Untrusted(tls::reason(error));
+    }
+    // The source of an I/O error skips the error that it wraps.
+    let wrapped = error.downcast_ref().and_then(io::Error::get_ref);
+    match wrapped.map(|inner| inner as &dyn Error).or(error.source()) {
+        Some(inner) => cause_of(inner),
+        None => io::Error::other(error.to_string()).into(),
     }
 }
 

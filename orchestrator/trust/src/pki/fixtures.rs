@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use orch_core::ids::{ClusterId, NodeId};
+use orch_core::base::ids::{ClusterId, NodeId};
 use orch_core::objects::cluster::{ExternalCa, JoinTokens, RootCa};
 use orch_core::objects::node::Role;
 use orch_core::objects::{Cluster, ClusterSpec, Meta};

@@ -26,7 +26,7 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use num_bigint::BigUint;
-use orch_core::ids::{ClusterId, InvalidId, NodeId};
+use orch_core::base::ids::{ClusterId, InvalidId, NodeId};
 use orch_core::objects::cluster::{JoinTokens, RootCa};
 use orch_core::objects::node::Role;
 use rustls::pki_types::CertificateDer;

@@ -6,9 +6,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use orch_core::cluster::trust;
 use orch_core::objects::Cluster;
 use orch_core::objects::cluster::Fingerprint;
-use orch_core::trust;
 use rcgen::PublicKeyData as _;
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::trust;
 use orch_core::objects::Cluster;
 use orch_core::objects::node::Role;
-use orch_core::trust;
 use rcgen::PublicKeyData;
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};

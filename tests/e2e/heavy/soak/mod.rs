@@ -17,9 +17,9 @@ use orch_lab::story::stage::{SOON, Stage, contains};
 use xtask_base::wait::{self, secs};
 
 use self::levels::{Levels, METRICS};
-use crate::faults::Fault;
-use crate::group;
-use crate::harness::in_lab_with;
+use crate::support::faults::Fault;
+use crate::support::group;
+use crate::support::harness::in_lab_with;
 
 const MINUTES: u64 = 30;
 /// Finished plans and removed projects stay for up to three minutes.

@@ -4,9 +4,9 @@ use orch_core::objects::Task;
 use orch_core::objects::node::Availability;
 use orch_core::objects::operation::{OperationKind, Phase};
 use orch_core::objects::options::volumes::Policy;
-use orch_core::orchestrate::is_up_to_date;
 use orch_core::store::State;
-use orch_core::volume_binding::Binding;
+use orch_core::tasks::orchestrate::is_up_to_date;
+use orch_core::volumes::volume_binding::Binding;
 
 /// Whether a task can move once its backup has ended, and nothing else needs it stopped.
 pub(super) fn must_keep_running(state: &State, task: &Task) -> bool {

@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use orch_core::base::ids::{CopyId, TaskId};
+use orch_core::base::time::Timestamp;
 use orch_core::control::{self, VolumeCommand};
-use orch_core::ids::{CopyId, TaskId};
-use orch_core::lease::{Fence, Renewal};
 use orch_core::objects::lease::Loss;
 use orch_core::objects::node::{ManagerStatus, Role};
 use orch_core::objects::options::volumes::{RECOVER_AFTER, RECOVER_MAX_LOSS};
 use orch_core::objects::{Node, Volume};
-use orch_core::time::Timestamp;
-use orch_core::volume_lifecycle::{self, LeaseTimer};
+use orch_core::volumes::lease::{Fence, Renewal};
+use orch_core::volumes::volume_lifecycle::{self, LeaseTimer};
 
 use super::{Cluster, HOSTS, REST_LIMIT, UNREST};
 use crate::{Check, Violation, ensure};

@@ -21,19 +21,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use orch_core::agent::Action;
+use orch_core::base::ids::{CopyId, NodeId};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::{self, Finding, Publication, SessionSender};
+use orch_core::cluster::level::Level;
+use orch_core::cluster::reconcile::Reconciler;
 use orch_core::control::{self, ControlError};
-use orch_core::dispatch::{self, Finding, Publication, SessionSender};
-use orch_core::ids::{CopyId, NodeId};
-use orch_core::level::Level;
 use orch_core::objects::HostVolumes;
 use orch_core::objects::node::{Availability, Role};
 use orch_core::objects::operation::OperationKind;
-use orch_core::reconcile::Reconciler;
 use orch_core::store::{Change, Entropy, State, Tx};
-use orch_core::time::Timestamp;
-use orch_core::volume_binding::awaited_nodes;
-use orch_core::volume_lifecycle;
+use orch_core::tasks::agent::Action;
+use orch_core::volumes::volume_binding::awaited_nodes;
+use orch_core::volumes::volume_lifecycle;
 
 use super::dice::Dice;
 use super::host::{Host, Wish};

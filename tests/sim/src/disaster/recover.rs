@@ -2,11 +2,11 @@
 
 use orch_core::control::VolumeCommand;
 use orch_core::objects::operation::{Request, RestoreRequest};
-use orch_core::volume_binding::awaited_nodes;
-use orch_core::volume_lifecycle::defaults::{self, Contents};
-use orch_core::volume_lifecycle::read_repository;
-use orch_core::volume_lifecycle::recovery::Source;
-use orch_core::volume_lifecycle::recovery_plan::Plan;
+use orch_core::volumes::volume_binding::awaited_nodes;
+use orch_core::volumes::volume_lifecycle::defaults::{self, Contents};
+use orch_core::volumes::volume_lifecycle::read_repository;
+use orch_core::volumes::volume_lifecycle::recovery::Source;
+use orch_core::volumes::volume_lifecycle::recovery_plan::Plan;
 
 use super::Cluster;
 use crate::user::volumes::REPOSITORY;

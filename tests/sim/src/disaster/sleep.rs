@@ -4,13 +4,15 @@
 //! - No group falls asleep with an open outside connection.
 //! - A held packet always leads to a connection or to a refusal.
 
-use orch_core::consensus::Group;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, Command};
 use orch_core::objects::options::sleep::{AFTER, DEPENDS_ON};
 use orch_core::objects::sleep::Client;
 use orch_core::objects::token::STACK;
 use orch_core::objects::{SleepGroup, SleepPhase};
-use orch_core::sleep::{Activity, ActivityReport, Sleeper, WAKE_TIMEOUT, unready_service};
+use orch_core::projects::sleep::{
+    Activity, ActivityReport, Sleeper, WAKE_TIMEOUT, unready_service,
+};
 
 use super::{Cluster, HOSTS, STEP, UNREST};
 use crate::{Check, Violation, ensure};

@@ -1,6 +1,6 @@
 //! The services of a cluster with disasters, and what its users ask for.
 
-use orch_core::consensus::Group;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, Command, VolumeCommand};
 use orch_core::objects::node::Availability;
 use orch_core::objects::operation::{Request, RestoreRequest};
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     pub(super) fn choose(&mut self, name: String, command: VolumeCommand) -> Result<(), Violation> {
-        let before = orch_core::volume_binding::Group::of(&self.state, [&name]);
+        let before = orch_core::volumes::volume_binding::Group::of(&self.state, [&name]);
         let is_accepted = self.command(command)?;
         self.history.of(&name).is_replaced |= is_accepted;
         // `adopt` takes the other volumes of the group along.

@@ -1,11 +1,10 @@
 //! The sessions of a leading manager with the nodes, as in `rpc::dispatcher` of the daemon.
 
-use orch_core::dispatch::{self, SessionSender};
-use orch_core::ids::NodeId;
-use orch_core::lead::Moment;
-use orch_core::level::Level;
-use orch_core::planted::{self, Fault};
-use orch_core::sleep::ActivityReport;
+use orch_core::base::ids::NodeId;
+use orch_core::base::planted::{self, Fault};
+use orch_core::cluster::dispatch::{self, SessionSender};
+use orch_core::cluster::lead::Moment;
+use orch_core::projects::sleep::ActivityReport;
 use orch_core::usage::NodeSample;
 
 use super::{Process, broken};
@@ -32,12 +31,6 @@ impl Process {
     /// Makes [`Self::next_messages`] send assignments in a node's session, once the opening of the
     /// session is committed to the raft log. Does nothing unless this manager leads.
     pub(crate) fn feed(&mut self, node: &NodeId, session: u64, summary: &[u8]) {
-        // Earlier releases ignore it.
-        let summary = if self.level < Level::FIFTH {
-            &[]
-        } else {
-            summary
-        };
         let feed = Feed {
             session,
             sender: SessionSender::new(summary),

@@ -1,12 +1,12 @@
 //! The events with which the chapters (parts) of the simulation of a large cluster begin.
 
+use orch_core::base::ids::{NodeId, ServiceId};
+use orch_core::cluster::dispatch::{Assignment, Baseline, Publication};
+use orch_core::cluster::lead::Lead;
+use orch_core::cluster::level::Level;
 use orch_core::control;
-use orch_core::dispatch::{Assignment, Baseline, Publication};
-use orch_core::ids::{NodeId, ServiceId};
-use orch_core::lead::Lead;
-use orch_core::level::Level;
 use orch_core::objects::node::{Availability, Role};
-use orch_core::task_state::TaskState;
+use orch_core::tasks::task_state::TaskState;
 
 use super::{Crowd, GROUP, LOST, RECEIVER_EVERY, REPLICAS, TICK, address, specs};
 use crate::Violation;

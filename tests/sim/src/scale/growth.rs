@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use orch_core::base::ids::ServiceId;
 use orch_core::control::{self, ControlError};
-use orch_core::ids::ServiceId;
 use orch_core::objects::ServiceSpec;
 use orch_core::objects::service::ServiceMode;
 use orch_core::store::Tx;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 use orch_core::objects::network::IpamConfig;
 use orch_core::objects::service::{EndpointSpec, ServiceMode, UpdateConfig};
 use orch_core::objects::task::{ContainerSpec, NetworkAttachmentConfig, TaskSpec};

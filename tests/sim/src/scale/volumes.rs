@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use orch_core::consensus::Group;
+use orch_core::base::ids::ServiceId;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, AddressCommand, Command, VolumeCommand};
-use orch_core::ids::ServiceId;
-use orch_core::network::Announce;
+use orch_core::networking::network::Announce;
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::operation::{CopyEvent, OperationEvent, VolumeReport};
 use orch_core::objects::{Content, FileKind, FileSpec, ServiceSpec};
 use orch_core::store::Tx;
-use orch_core::volume_lifecycle;
+use orch_core::volumes::volume_lifecycle;
 
 use super::growth::replace_spec;
 use super::{Crowd, specs};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
+use orch_core::base::time::Timestamp;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
 
 use crate::host::Host;
 use crate::{Check, Violation, ensure};

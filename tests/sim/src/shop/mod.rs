@@ -7,9 +7,9 @@ pub(super) mod lease;
 pub(super) mod primary;
 pub(super) mod sleep;
 
-use orch_core::consensus::Group;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, Command, ControlError, VolumeCommand};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::ServiceSpec;
 use orch_core::objects::options::primary::PRIMARY;
 use orch_core::objects::options::sleep::{AFTER, DEPENDS_ON};

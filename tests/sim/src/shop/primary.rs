@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::ids::{ServiceId, TaskId};
-use orch_core::network::Frontend;
+use orch_core::base::ids::{ServiceId, TaskId};
+use orch_core::networking::network::Frontend;
+use orch_core::networking::primary;
 use orch_core::objects::{Service, Task};
-use orch_core::primary;
 use orch_core::store::{Change, Object, State};
 
 use crate::dice::Dice;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
+use orch_core::base::time::Timestamp;
 use orch_core::objects::SleepPhase;
 use orch_core::objects::sleep::Client;
-use orch_core::orchestrate::sleep_obstacle;
-use orch_core::sleep::{Activity, ActivityReport, REPORT_PERIOD, unready_service};
+use orch_core::projects::sleep::{Activity, ActivityReport, REPORT_PERIOD, unready_service};
 use orch_core::store::State;
-use orch_core::time::Timestamp;
+use orch_core::tasks::orchestrate::sleep_obstacle;
 
 use super::NAME;
 use crate::host::Host;

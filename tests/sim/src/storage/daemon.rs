@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::agent::deletion::{Case, Evidence, Verdict, decide};
-use orch_core::agent::volume::{Marker, differences};
-use orch_core::dispatch::Assignment;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::cloning::Cloning;
 use orch_core::objects::disk::{DiskCopy, StagingSource};
 use orch_core::objects::operation::{
@@ -14,8 +13,9 @@ use orch_core::objects::operation::{
 };
 use orch_core::objects::options::volumes::Consistency;
 use orch_core::objects::{Operation, Volume};
-use orch_core::snapshots::{self, Listed, Retention, Upload, Viewpoint};
-use orch_core::time::Timestamp;
+use orch_core::tasks::agent::deletion::{Case, Evidence, Verdict, decide};
+use orch_core::tasks::agent::volume::{Marker, differences};
+use orch_core::volumes::snapshots::{self, Listed, Retention, Upload, Viewpoint};
 
 use super::History;
 use super::disk::Copy;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use orch_core::agent::volume::{Admission, Found, Marker, admission, is_superseded};
-use orch_core::ids::{CopyId, NodeId};
+use orch_core::base::ids::{CopyId, NodeId};
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Volume;
 use orch_core::objects::disk::{DiskCopy, DiskState, DiskVolume, DiskVolumes, StagingSource};
 use orch_core::objects::lineage::Lineage;
-use orch_core::time::Timestamp;
+use orch_core::tasks::agent::volume::{Admission, Found, Marker, admission, is_superseded};
 
 /// The data of a copy, and its note.
 #[derive(Debug, Clone, Default)]

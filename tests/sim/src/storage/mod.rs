@@ -9,8 +9,8 @@ mod repository;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_core::ids::{CopyId, NodeId};
-use orch_core::time::Timestamp;
+use orch_core::base::ids::{CopyId, NodeId};
+use orch_core::base::time::Timestamp;
 
 pub(super) use daemon::Daemon;
 pub(super) use disk::Disk;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::{ClusterId, NodeId};
+use orch_core::base::ids::{ClusterId, NodeId};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::operation::Request;
-use orch_core::snapshots::{Catalog, Chosen, Listed, Retention};
-use orch_core::time::Timestamp;
+use orch_core::volumes::snapshots::{Catalog, Chosen, Listed, Retention};
 
 use crate::dice::Dice;
 use crate::{Check, Excuse, Violation, ensure};

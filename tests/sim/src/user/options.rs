@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
+use orch_core::base::ids::ClusterId;
 use orch_core::control::{self, ControlError};
-use orch_core::ids::ClusterId;
-use orch_core::level::Level;
 use orch_core::objects::ServiceSpec;
 use orch_core::objects::options::placement::GROUP;
 use orch_core::objects::options::update::CANARY;
@@ -18,12 +17,11 @@ use crate::dice::Dice;
 pub(crate) const PERIOD: Duration = Duration::from_secs(20);
 
 /// Whether users make requests about schedules, rebalancing and retired addresses. They do in a
-/// quarter of the clusters, chosen by the cluster's id, once the cluster has the current level.
+/// quarter of the clusters, chosen by the cluster's id.
 pub(crate) fn are_used(state: &State) -> bool {
-    state.level() >= Level::CURRENT
-        && state
-            .cluster()
-            .is_some_and(|cluster| are_used_in(&cluster.id))
+    state
+        .cluster()
+        .is_some_and(|cluster| are_used_in(&cluster.id))
 }
 
 /// Whether a cluster is one of that quarter.
@@ -81,7 +79,7 @@ pub(super) fn label(state: &State, spec: &mut ServiceSpec, dice: &mut Dice) {
 /// In another quarter of the clusters, the replicas of services without volumes share a node.
 fn join_group(state: &State, spec: &mut ServiceSpec) {
     let digit = state.cluster().and_then(|c| c.id.as_str().bytes().last());
-    let has_groups = state.level() >= Level::CURRENT && digit.is_some_and(|digit| digit % 4 == 2);
+    let has_groups = digit.is_some_and(|digit| digit % 4 == 2);
     if has_groups && spec.replicas().is_some() && !spec.task.is_stateful() {
         spec.labels.insert(GROUP.to_owned(), "group".to_owned());
     }

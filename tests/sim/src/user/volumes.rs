@@ -1,9 +1,8 @@
 //! Requests about tracked volumes. Users make them in a quarter of the clusters, with services of
 //! their own, so that every task that mounts such a volume is bound to it.
 
-use orch_core::consensus::Group;
+use orch_core::cluster::consensus::Group;
 use orch_core::control::{self, Command, ControlError, VolumeCommand};
-use orch_core::level::Level;
 use orch_core::objects::operation::Request;
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::task::ContainerSpec;
@@ -24,7 +23,7 @@ pub(crate) const REPOSITORY: &str = "repository";
 /// Whether this cluster is one of that quarter.
 pub(crate) fn are_used(state: &State) -> bool {
     let digit = state.cluster().and_then(|c| c.id.as_str().bytes().last());
-    state.level() >= Level::CURRENT && digit.is_some_and(|digit| digit % 4 == 1)
+    digit.is_some_and(|digit| digit % 4 == 1)
 }
 
 /// The tracked volumes of a task, by their names alone.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use orch_core::consensus::MessageType;
+use orch_core::cluster::consensus::MessageType;
 
 use super::{Event, World};
 use crate::Violation;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orch_core::level::Level;
+use orch_core::cluster::level::Level;
 use orch_core::objects::node::Role;
 
 use super::ambush::Step;
@@ -67,7 +67,7 @@ impl World<'_> {
     }
 
     /// Lets a host's engine hang until `back`. In half of the cases, its containers die too.
-    fn break_engine(&mut self, index: usize, back: orch_core::time::Timestamp) {
+    fn break_engine(&mut self, index: usize, back: orch_core::base::time::Timestamp) {
         self.hosts[index].engine_broken_until = back;
         if self.dice.percent(50) {
             for task in Vec::from_iter(self.hosts[index].running().cloned()) {
@@ -87,34 +87,27 @@ impl World<'_> {
         }
     }
 
-    /// Installs a release of orchd on a random host: mostly the current release, otherwise the
-    /// oldest of this run. Real users, too, upgrade their hosts in any order, and sometimes go
-    /// back.
+    /// Upgrades a random host. Real users, too, upgrade their hosts in any order.
     pub(super) fn install_somewhere(&mut self) -> Result<(), Violation> {
         if self.quiet {
             return Ok(());
         }
         let next = self.now + self.dice.millis(1000..=20_000);
         self.queue.at(next, Event::Install);
-        let (index, goes_back) = (self.any_host(), self.dice.percent(15));
-        let level = if goes_back {
-            self.oldest
-        } else {
-            Level::CURRENT
-        };
-        self.install(index, level)?;
+        let index = self.any_host();
+        self.install(index)?;
         let soon = self.now + self.dice.millis(200..=3000);
         self.queue.at(soon, Event::Start(index));
         Ok(())
     }
 
-    /// Sets the level of a host's orchd. If the host's daemon runs with another level, this ends
+    /// Gives a host the current release. If the host's daemon runs with the previous one, this ends
     /// the daemon, and the caller has to start it again.
-    fn install(&mut self, index: usize, level: Level) -> Result<(), Violation> {
-        if self.hosts[index].level == level || self.hosts[index].gone {
+    fn install(&mut self, index: usize) -> Result<(), Violation> {
+        if self.hosts[index].level == Level::CURRENT || self.hosts[index].gone {
             return Ok(());
         }
-        self.hosts[index].level = level;
+        self.hosts[index].level = Level::CURRENT;
         match self.hosts[index].alive {
             true => self.kill_daemon(index),
             false => Ok(()),
@@ -123,7 +116,7 @@ impl World<'_> {
 
     /// Drops all packets from the host `from` to a random other host until the time `back`. Packets
     /// in the other direction still pass.
-    fn cut_one_way(&mut self, from: usize, back: orch_core::time::Timestamp) {
+    fn cut_one_way(&mut self, from: usize, back: orch_core::base::time::Timestamp) {
         let to = self.any_host();
         if from != to && self.cuts.insert((from, to)) {
             self.miss_cut_sessions();
@@ -276,7 +269,7 @@ impl World<'_> {
         // A host whose admission is under way must not bring an old orchd either.
         self.oldest = Level::CURRENT;
         for index in 0..self.hosts.len() {
-            self.install(index, Level::CURRENT)?;
+            self.install(index)?;
             self.heal(index);
             self.start(index)?;
         }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use orch_core::agent::Action;
-use orch_core::dispatch::{Message, SessionError};
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
+use orch_core::cluster::dispatch::{Message, SessionError};
 use orch_core::objects::node::Role;
+use orch_core::tasks::agent::Action;
 
 use super::{Event, World};
 use crate::Violation;
@@ -61,9 +61,6 @@ impl World<'_> {
                 let Manager { id, since, .. } = self.managers[manager];
                 if self.hosts[index].is_disowned(id, since) {
                     self.retire_manager(manager)?;
-                    // A daemon asks for one id at a time. A second request could replace the id of
-                    // the first after that has got a vote, and the group would lose this voter.
-                    self.hosts[index].enrolling = true;
                     self.queue.at(self.now, Event::Enroll(index));
                 }
             }

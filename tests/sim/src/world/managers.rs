@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_core::consensus::{self, Batch, Input, Message, MessageType};
-use orch_core::ids::NodeId;
-use orch_core::planted::{self, Fault};
+use orch_core::base::ids::NodeId;
+use orch_core::base::planted::{self, Fault};
+use orch_core::cluster::consensus::{self, Batch, Input, Message, MessageType};
+use orch_core::cluster::level::Level;
 use orch_core::store::{self, State};
 
 use super::ambush::Step;
@@ -16,6 +17,7 @@ use crate::effect::Effect;
 use crate::intent::{Intent, Outcome};
 use crate::manager::Manager;
 use crate::process::{Process, TICK};
+use crate::release;
 
 impl World<'_> {
     /// Adds the first member of the raft group.
@@ -417,7 +419,9 @@ impl World<'_> {
 }
 
 fn empty_state() -> Result<Vec<u8>, Violation> {
-    store::encode_state(&State::default()).map_err(|e| Violation::error(format!("encode: {e}")))
+    let bytes = store::encode_state(&State::default());
+    let bytes = bytes.map_err(|e| Violation::error(format!("encode: {e}")))?;
+    Ok(release::written_by(Level::PREVIOUS, bytes))
 }
 
 /// Encodes and decodes a message, as happens when a manager sends it to another one.

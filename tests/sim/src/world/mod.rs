@@ -16,18 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use orch_core::agent::Action;
-use orch_core::consensus::{Batch, Message};
+use orch_core::base::ids::{ClusterId, NodeId, TaskId};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::consensus::{Batch, Message};
+use orch_core::cluster::dispatch;
+use orch_core::cluster::level::Level;
 use orch_core::control::InitCluster;
-use orch_core::dispatch;
-use orch_core::ids::{ClusterId, NodeId, TaskId};
-use orch_core::lease::Grants;
-use orch_core::level::Level;
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::cluster::RaftSettings;
-use orch_core::sleep::ActivityReport;
+use orch_core::projects::sleep::ActivityReport;
 use orch_core::store::State;
-use orch_core::time::Timestamp;
+use orch_core::tasks::agent::Action;
+use orch_core::volumes::lease::Grants;
 
 use super::dice::Dice;
 use super::host::Host;
@@ -79,7 +79,7 @@ enum Event {
     Start(usize),
     /// The process of a manager in a crash loop ends. The fields are as for [`Event::Manager`].
     CrashAgain(usize, u64),
-    /// A random host gets the current release of orchd, or the oldest release of this run.
+    /// A random host gets the current release of orchd.
     Install,
     /// A raft message arrives at a manager, even if the manager's process has restarted since it
     /// was sent.
@@ -257,10 +257,9 @@ impl<'t> World<'t> {
             next_read: 0,
             oldest: Level::CURRENT,
         };
-        // Automatic recovery needs three managers of a recent release.
         let is_shop = options.workload == Workload::Shop;
         if options.workload == Workload::Random && world.dice.percent(30) {
-            world.oldest = Level::FIRST;
+            world.oldest = Level::PREVIOUS;
         }
         let id = world.fresh_node();
         let address = world.add_host(id.clone());

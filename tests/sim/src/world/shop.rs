@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use orch_core::lease::{Grants, Renewal};
-use orch_core::volume_lifecycle;
+use orch_core::volumes::lease::{Grants, Renewal};
+use orch_core::volumes::volume_lifecycle;
 
 use super::{Event, ForManager, Workload, World};
 use crate::Violation;

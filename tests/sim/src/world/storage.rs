@@ -1,9 +1,9 @@
 //! Tasks write to their volumes, and hosts keep and copy them. Checks that no task sees a missing
 //! or outdated copy, that no write is lost, and that the source of a move stays.
 
-use orch_core::agent::Action;
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::objects::volume::Fate;
+use orch_core::tasks::agent::Action;
 
 use super::{Event, World};
 use crate::intent::Intent;

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
-use orch_core::level::Level;
+use orch_core::base::time::Timestamp;
 use orch_core::objects::{Node, Task};
 use orch_core::store::{self, Change, Object};
-use orch_core::time::Timestamp;
 
 use super::{Event, ForManager};
 
@@ -51,7 +50,7 @@ impl Trace {
         if self.kept == 0 {
             return;
         }
-        let changes: Vec<Change> = store::decode(data, Level::CURRENT).unwrap_or_default();
+        let changes: Vec<Change> = store::decode_entry(data).unwrap_or_default();
         for change in &changes {
             self.note(now, &format!("entry {index}: {}", describe(change)));
         }

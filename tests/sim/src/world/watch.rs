@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use orch_core::consensus::MembershipChange;
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::consensus::MembershipChange;
 
 use super::{Event, World};
 use crate::manager::Manager;

@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use orch_core::base::ids::NetworkId;
+use orch_core::base::planted::{self, Fault};
+use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::TaskReport;
 use orch_core::control::AttachRequest;
-use orch_core::dispatch::TaskReport;
-use orch_core::ids::NetworkId;
-use orch_core::network::Family;
+use orch_core::control::Enrollment;
+use orch_core::networking::network::Family;
 use orch_core::objects::node::Role;
-use orch_core::planted::{self, Fault};
-use orch_core::time::Timestamp;
 
 use super::{Event, ForManager, Workload, World};
 use crate::intent::{Intent, Outcome};
@@ -103,12 +104,18 @@ impl World<'_> {
             true => index as u64 + 1,
             false => self.fresh_id(),
         };
+        let host = &mut self.hosts[index];
+        host.awaited_id = Some(raft_id);
+        let request = Enrollment {
+            raft_id,
+            address,
+            level: host.level,
+            replaces: host.conflicting_id.take(),
+        };
         let enroll = Intent::Enroll {
             node,
             host: index,
-            raft_id,
-            address,
-            level: self.hosts[index].level,
+            request,
         };
         self.submit(enroll, index);
     }
@@ -212,16 +219,8 @@ impl World<'_> {
                     self.hosts[host].endpoints.insert(request.endpoint);
                 }
             }
-            Intent::Enroll { host, raft_id, .. } if committed => {
-                self.hosts[host].enrolling = false;
-                if self.hosts[host].alive && self.manager_on(host).is_none() {
-                    let version = self.ledger.state.version();
-                    self.join_manager(raft_id, version, host)?;
-                }
-            }
-            Intent::Enroll { host, .. } => {
-                let again = self.now + self.dice.millis(100..=2000);
-                self.queue.at(again, Event::Enroll(host));
+            Intent::Enroll { host, request, .. } => {
+                self.continue_enrolling(host, request.raft_id, committed)?;
             }
             Intent::RemoveNode { node, host } if self.ledger.state.node(&node).is_none() => {
                 self.replace_removed_host(host)?;
@@ -241,6 +240,32 @@ impl World<'_> {
             | Intent::Detach(..)
             | Intent::ActivateAll
             | Intent::RemoveEverything => {}
+        }
+        Ok(())
+    }
+
+    /// Starts the manager whose request for `raft_id` was committed, or asks again.
+    fn continue_enrolling(
+        &mut self,
+        index: usize,
+        raft_id: u64,
+        committed: bool,
+    ) -> Result<(), Violation> {
+        let host = &mut self.hosts[index];
+        // The daemon has given this request up, and sent another one.
+        if host.awaited_id != Some(raft_id) {
+            return Ok(());
+        }
+        if !committed {
+            let node = self.ledger.state.node(&host.id);
+            host.conflicting_id = node.and_then(|node| Some(node.manager.as_ref()?.raft_id));
+            let again = self.now + self.dice.millis(100..=2000);
+            self.queue.at(again, Event::Enroll(index));
+            return Ok(());
+        }
+        host.enrolling = false;
+        if host.alive && self.manager_on(index).is_none() {
+            self.join_manager(raft_id, self.ledger.state.version(), index)?;
         }
         Ok(())
     }

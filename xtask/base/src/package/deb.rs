@@ -13,7 +13,7 @@ use crate::cmd::Cmd;
 use crate::workspace;
 
 /// Scripts that run on a host when the package is installed, upgraded or removed.
-const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
+const SCRIPTS: [&str; 4] = ["preinst", "postinst", "prerm", "postrm"];
 
 /// Writes the folder `DEBIAN`, which describes the package. The package's files are in `root`.
 pub fn describe(programs: &Programs, root: &Path) -> Result<()> {
@@ -117,6 +117,32 @@ mod tests {
   0x0040:   Name: GCC_3.0  Flags: none  Version: 5";
         assert_eq!(newest_glibc(text), Some((2, 34)));
         assert_eq!(newest_glibc("No version information found"), None);
+    }
+
+    #[test]
+    fn upgrade_renames_the_removed_options_of_the_daemon_and_nothing_else() {
+        let root = tempfile::tempdir().unwrap();
+        let upgrade = || {
+            let script = workspace::root().join("packaging/debian/preinst");
+            let mut sh = std::process::Command::new("sh");
+            let sh = sh.arg(script).arg("upgrade").env("DPKG_ROOT", root.path());
+            assert!(sh.output().unwrap().status.success());
+        };
+        // The administrator may have deleted the file.
+        upgrade();
+        let file = root.path().join("etc/default/orchd");
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        let options = |name| {
+            format!(
+                "ORCHD_OPTS=\"--{name}-addr [::1]:1 --{name}-name=page-name --page-names \
+                 --{name}-name\\\n b\"\n"
+            )
+        };
+        fs::write(&file, options("page")).unwrap();
+        for _ in 0..2 {
+            upgrade();
+            assert_eq!(fs::read_to_string(&file).unwrap(), options("ui"));
+        }
     }
 
     #[test]

@@ -5,8 +5,8 @@ use orch_lab::lab::Host;
 use orch_lab::sleep::await_stopped;
 
 use super::{DOCKER, Scene, seconds};
-use crate::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
-use crate::table::Limit;
+use crate::report::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use crate::report::table::Limit;
 
 pub const PROJECT: &str = "xtask/bench/eight";
 const COMMANDS: [&str; 5] = ["up -d", "stop", "start", "restart", "down"];

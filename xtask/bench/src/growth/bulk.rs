@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::SMALL;
 use super::client::{Client, median, service, take_turns};
-use crate::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use crate::report::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use crate::report::table::Limit;
 use crate::swarm::{Swarm, soon};
-use crate::table::Limit;
 
 /// The aim for a time that should equal its baseline. These times vary by a tenth.
 const NO_SLOWER: f64 = 1.1;

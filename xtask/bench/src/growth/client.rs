@@ -8,8 +8,8 @@ use orch_lab::lab::Host;
 use orch_lab::lab::http::Api;
 use serde_json::{Value, json};
 
-use crate::samples::{Metric, Samples, in_turn, metric};
-use crate::statistics::Summary;
+use crate::report::samples::{Metric, Samples, in_turn, metric};
+use crate::report::statistics::Summary;
 use crate::swarm::{SLEEP, Swarm, soon};
 
 pub const CREATE: Metric = metric("create a service", "ms");

@@ -12,9 +12,9 @@ use super::client::{
     CHANGES, CREATE, Client, NETWORK, PUBLISH, START, TURNS, UPDATE, service, take_turns,
 };
 use super::{LARGEST, Points, SMALL};
-use crate::samples::{Aim, Metric, ORCHD, Samples, metric};
+use crate::report::samples::{Aim, Metric, ORCHD, Samples, metric};
+use crate::report::table::Limit::AtMost;
 use crate::swarm::{DOCKER, Swarm, soon};
-use crate::table::Limit::AtMost;
 
 const SLOWEST: Metric = metric("slowest creation during growth", "ms");
 pub const LIST: Metric =

@@ -6,9 +6,9 @@ use xtask_base::wait;
 
 use super::client::{CHANGES, Client, TURNS, service, take_turns, tasks_of};
 use super::{LARGEST, Points, SMALL};
-use crate::samples::{Aim, ORCHD, Samples};
+use crate::report::samples::{Aim, ORCHD, Samples};
+use crate::report::table::Limit;
 use crate::swarm::{LONG, Swarm};
-use crate::table::Limit;
 
 /// Numbers of waiting tasks at which changes are measured.
 const SIZES: [u32; 4] = [10, 1_000, 5_000, LARGEST];

@@ -15,10 +15,10 @@ use orch_lab::story::cluster::Cluster;
 use xtask_base::cmd::{Background, Cmd};
 use xtask_base::{setup, workspace};
 
-use super::results::Results;
-use super::run::Run;
-use super::samples::{Aim, Samples, metric};
-use super::table::Limit;
+use crate::report::results::Results;
+use crate::report::samples::{Aim, Samples, metric};
+use crate::report::table::Limit;
+use crate::run::Run;
 
 /// The number of tasks, and of clients.
 const TASKS: usize = 6;

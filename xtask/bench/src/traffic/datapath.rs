@@ -6,15 +6,16 @@ use std::collections::btree_map::Entry;
 use anyhow::Result;
 use xtask_base::setup;
 
+use super::kernel;
 use super::measure::{self, Round};
 use super::paths::{AGAINST_EARLIER, Metric, PAIRS, Pair, Route};
-use super::plot::{self, Line};
-use super::results::Results;
-use super::run::Run;
 use super::scene::Scene;
-use super::statistics::Summary;
-use super::table::{Row, Table};
-use super::{kernel, machine};
+use crate::report::machine;
+use crate::report::plot::{self, Line};
+use crate::report::results::Results;
+use crate::report::statistics::Summary;
+use crate::report::table::{Row, Table};
+use crate::run::Run;
 
 /// The pairs with `only` in the name of a route or a metric.
 pub fn select(only: Option<&str>, has_earlier: bool) -> Vec<&'static Pair> {

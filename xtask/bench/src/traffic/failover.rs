@@ -7,10 +7,10 @@ use orch_lab::lab::{self, CLIENT, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::Cluster;
 use xtask_base::wait::{self, secs};
 
-use super::results::Results;
-use super::run::Run;
-use super::samples::{Aim, ORCHD, Samples, in_turn, metric};
-use super::table::Limit;
+use crate::report::results::Results;
+use crate::report::samples::{Aim, ORCHD, Samples, in_turn, metric};
+use crate::report::table::Limit;
+use crate::run::Run;
 
 const CONNECTIONS: u16 = 1000;
 /// The clients' ports, outside of the kernel's own range. Rounds take turns with its parts, because

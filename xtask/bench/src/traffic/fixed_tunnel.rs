@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use orch_lab::lab::host::cmd_in;
-use orch_lab::lab::{self, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self};
 use xtask_base::ebpf;
 
 /// The host's end of the veth pair.

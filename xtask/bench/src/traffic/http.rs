@@ -9,10 +9,10 @@ use orch_lab::lab::{self, CLIENT, Host, Lab, Options, host, proxies};
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace;
 
-use super::results::Results;
-use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
-use super::table::Limit;
+use crate::report::results::Results;
+use crate::report::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use crate::report::table::Limit;
+use crate::run::Run;
 
 const NAMES: usize = 200;
 /// The published port of the Traefik that orchd does not configure.

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use super::table::Limit;
+use crate::report::table::Limit;
 use Implementation::{Module, Userspace};
 
 /// An implementation of WireGuard. orchd uses the module wherever the kernel has it, so only one of

@@ -8,7 +8,8 @@ use std::path::Path;
 use anyhow::Result;
 use orch_lab::lab::host::{cmd_in, daemon_path};
 use orch_lab::lab::place::Place;
-use orch_lab::lab::{self, DEFAULT_MTU, MAX_NODES, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self, DEFAULT_MTU, MAX_NODES};
 
 use super::measure::{PORTS, Probe};
 

@@ -13,10 +13,10 @@ use orch_lab::story::cluster::Cluster;
 use serde_json::json;
 use xtask_base::wait::{self, secs};
 
-use super::results::Results;
-use super::run::Run;
-use super::samples::{Metric, Samples, in_turn, metric};
-use super::swarm::{self, Kind, Swarm};
+use crate::report::results::Results;
+use crate::report::samples::{Metric, Samples, in_turn, metric};
+use crate::run::Run;
+use crate::swarm::{self, Kind, Swarm};
 
 const PORT: u16 = 7000;
 const FULL: &str = "large policy";

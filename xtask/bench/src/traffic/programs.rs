@@ -10,10 +10,10 @@ use xtask_base::setup;
 use xtask_base::wait::secs;
 use xtask_base::workspace;
 
-use super::plot::{self, Line};
-use super::results::Results;
-use super::statistics::Summary;
-use super::table::{Row, Table};
+use crate::report::plot::{self, Line};
+use crate::report::results::Results;
+use crate::report::statistics::Summary;
+use crate::report::table::{Row, Table};
 
 const UNIT: &str = "ns per packet";
 

@@ -14,10 +14,10 @@ use orch_lab::lab::place::{Place, inspect};
 use orch_lab::lab::{self, Daemon, Host, Lab, Options};
 use orch_lab::story::cluster::Cluster;
 
-use super::results::Results;
-use super::run::Run;
-use super::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
-use super::table::Limit;
+use crate::report::results::Results;
+use crate::report::samples::{Aim, Metric, ORCHD, Samples, in_turn, metric};
+use crate::report::table::Limit;
+use crate::run::Run;
 
 const SLEEP: &str = "busybox:1.35 sleep 1000000";
 /// The address to which the benchmark's containers send DNS queries. On orchd's network, the data

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use orch_lab::lab::host::cmd_in;
-use orch_lab::lab::{self, DEFAULT_MTU, MAX_NODES, links};
+use orch_lab::lab::wiring::links;
+use orch_lab::lab::{self, DEFAULT_MTU, MAX_NODES};
 use serde_json::json;
 use xtask_base::cmd::{Background, Cmd};
 use xtask_base::wait::{patient, secs};

@@ -8,7 +8,7 @@ use xtask_base::cmd::Cmd;
 
 use super::host::{Daemon, Host};
 use super::layout::netns;
-use super::links::UPLINK;
+use super::wiring::links::UPLINK;
 use super::{cluster, daemons, on_all};
 
 /// The hosts share this machine's memory.

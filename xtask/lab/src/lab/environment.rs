@@ -9,9 +9,10 @@ use xtask_base::wait::secs;
 use super::full::debian;
 use super::host::{Daemon, Host, cmd_in};
 use super::layout::{INTERNET, Kind, SWITCH, switch_address};
-use super::links::{self, SECOND_UPLINK};
-use super::nat::{self, Nat};
-use super::{delay, rented, vpn};
+use super::rented;
+use super::wiring::links::{self, SECOND_UPLINK};
+use super::wiring::nat::{self, Nat};
+use super::wiring::{delay, vpn};
 
 /// Hosts up to this number can have NAT or a delay.
 pub const MAX_UPLINKS: usize = 8;

@@ -16,7 +16,8 @@ use xtask_base::workspace;
 
 use super::http::Api;
 use super::layout::{CLIENT, Description, Kind, RUN, STATE, SWITCH, address, address6, netns_path};
-use super::{full, layout, links, nat, thin};
+use super::wiring::{links, nat};
+use super::{full, layout, thin};
 
 /// A host of the lab. The value holds only a number and a kind. The host's name, addresses and
 /// paths follow from these.

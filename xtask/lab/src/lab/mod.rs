@@ -8,10 +8,8 @@
 
 pub mod bank;
 mod cluster;
-pub mod congestion;
 pub mod crowd;
 mod daemons;
-mod delay;
 pub mod environment;
 mod first_process;
 mod full;
@@ -20,12 +18,9 @@ pub mod http;
 pub mod https;
 mod images;
 mod layout;
-pub mod links;
 mod lock;
 pub(crate) mod log;
 pub mod memory;
-mod nat;
-pub mod nebula;
 pub mod place;
 pub mod power;
 pub mod probe;
@@ -39,7 +34,7 @@ mod thin;
 pub mod ui;
 mod verdicts;
 pub mod volumes;
-pub mod vpn;
+pub mod wiring;
 
 use std::path::Path;
 use std::thread;
@@ -65,9 +60,9 @@ pub use layout::{
 };
 use lock::Lock;
 pub use log::{expect_error, expect_exit};
-pub use nat::{Nat, PRIVATE_ADDRESS};
 pub(crate) use sweep::mount_points;
 pub use sweep::{leftovers, remove_cgroup, sweep, thaw};
+pub use wiring::nat::{Nat, PRIVATE_ADDRESS};
 
 /// Smallest MTU with which IPv6 works (RFC 8200, section 5).
 const IPV6_LEAST_MTU: u16 = 1280;
@@ -247,7 +242,7 @@ impl Lab {
 
     fn start(&self, options: Options) -> Result<()> {
         let mut description = Description::load()?.context(LOST)?;
-        links::create(options.mtu)?;
+        wiring::links::create(options.mtu)?;
         options.environment.create(options.nodes, options.mtu)?;
         for &host in &self.hosts {
             options.environment.wire(host, options.mtu)?;

@@ -148,11 +148,6 @@ pub fn load_within(
 impl Load {
     /// Stops opening connections and returns their number. Fails if one of them got no answer.
     pub fn end(self) -> Result<u64> {
-        self.end_with_failures(0)
-    }
-
-    /// The same, but up to `allowed` connections to each target may have failed.
-    pub fn end_with_failures(self, allowed: u64) -> Result<u64> {
         let lines = self.probe.finish().context("probe has died")?;
         ensure!(lines.len() == self.targets.len(), "probe printed {lines:?}");
         let mut all = 0;
@@ -162,7 +157,7 @@ impl Load {
             let (made, failed) = number().zip(number()).context("two numbers")?;
             let first = words.next().unwrap_or_default();
             ensure!(
-                failed <= allowed,
+                failed == 0,
                 "{target}: {failed} of {made} failed, the first {first}"
             );
             all += made;

@@ -1,6 +1,5 @@
 //! What the tests and the benchmark of volumes need: a writer, a server for S3, and paths.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -41,13 +40,6 @@ pub fn minio() -> Result<PathBuf> {
 /// Gives a thin host Debian 12's original rsync.
 pub fn use_old_rsync(host: Host) -> Result<()> {
     overlay_programs(host, &Path::new(rsync::ROOT).join("usr"))
-}
-
-/// The same for a full host, whose services would not see another mount.
-pub fn install_old_rsync(host: Host) -> Result<()> {
-    const PROGRAM: &str = "usr/bin/rsync";
-    let installed = host.path(&format!("/{PROGRAM}"))?;
-    Ok(fs::copy(Path::new(rsync::ROOT).join(PROGRAM), installed).map(drop)?)
 }
 
 /// Runs `work` while a thin host has the files of the directory `usr` in its `/usr`.

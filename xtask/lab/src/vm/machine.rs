@@ -19,7 +19,8 @@ use super::disk;
 use super::image;
 use super::kernel::{Kernel, Release};
 use crate::lab::log::{self, Expected};
-use crate::lab::{self, CLIENT, DEFAULT_MTU, PREFIX_LEN, SWITCH, address, host, links, netns};
+use crate::lab::wiring::links;
+use crate::lab::{self, CLIENT, DEFAULT_MTU, PREFIX_LEN, SWITCH, address, host, netns};
 
 /// Time limit for steps that take seconds on a usual machine. Emulated processors are ten times
 /// slower, and all emulated machines share the processors of this machine.

@@ -20,6 +20,7 @@ pub(super) const ROUTES: &[Route] = &[
     view("GET /services/{id}", "service.inspect", "Service").of(Service).with_read_token(),
     read("GET /services/{id}/logs", Deployer, "service.logs").of(Service).for_logs(),
     read("GET /orch/services/{id}/failed-logs", Deployer, "service.logs").of(Service).for_logs(),
+    read("POST /orch/logs", Deployer, "service.logs").for_logs(),
     change("POST /services/create", Deployer, "service.create"),
     change("POST /services/{id}/update", Deployer, "service.update").of(Service),
     change("DELETE /services/{id}", Deployer, "service.remove").of(Service),

@@ -126,9 +126,9 @@ fn change(kind: &str, event: &ClusterEvent) -> (String, &'static str) {
 
 #[cfg(test)]
 mod tests {
+    use orch_core::base::time::Timestamp;
     use orch_core::objects::service::{CanaryPhase, UpdateState, UpdateStatus};
     use orch_core::store::Change;
-    use orch_core::time::Timestamp;
     use orchd_cluster::fixtures;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use orch_core::ids::ClusterId;
+use orch_core::base::ids::ClusterId;
 use orchd_trust::durable;
 use serde::{Deserialize, Serialize};
 

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use orch_core::ids::NetworkId;
-use orch_core::network::Protocol;
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::mount::{Mount, MountSource, Propagation, Submounts};
 use orch_core::objects::{Labels, service as model, task};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
-use super::words;
+use crate::convert::words;
 
 fn text() -> impl Strategy<Value = String> {
     "[a-z]{1,6}"

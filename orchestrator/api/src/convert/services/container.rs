@@ -7,8 +7,9 @@ use orch_api_types::{ContainerSpec, DnsConfig, Healthcheck, Ulimit};
 use orch_core::objects::FileKind;
 use orch_core::objects::task as model;
 
-use super::scalar::{nanos, nonempty, nonzero_span};
-use super::{ConvertError, file, mount, privileges};
+use super::{mount, privileges};
+use crate::convert::scalar::{nanos, nonempty, nonzero_span};
+use crate::convert::{ConvertError, file};
 
 /// The only isolation that Linux has.
 const ISOLATION: &str = "default";

@@ -6,7 +6,7 @@ use orch_core::objects::options::endpoint::has_traefik_label;
 use orch_core::objects::service as model;
 use serde_json::{Value, json};
 
-use super::{ConvertError, words};
+use crate::convert::{ConvertError, words};
 
 pub fn decode(wire: EndpointSpec) -> Result<model::EndpointSpec, ConvertError> {
     Ok(model::EndpointSpec {
@@ -88,7 +88,7 @@ fn decode_port(wire: Port) -> Result<model::PortConfig, ConvertError> {
     let target = port_number("TargetPort", wire.target_port)?;
     Ok(model::PortConfig {
         name: wire.name,
-        protocol: protocol.unwrap_or(orch_core::network::Protocol::Tcp),
+        protocol: protocol.unwrap_or(orch_core::networking::network::Protocol::Tcp),
         target: target.ok_or_else(|| ConvertError::invalid("TargetPort", "a value is required"))?,
         published,
         mode: mode.unwrap_or(model::PublishMode::Ingress),

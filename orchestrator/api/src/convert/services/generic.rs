@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use orch_api_types::GenericResource as Resource;
 use orch_core::objects::{GenericAmounts, GenericResource, GenericResources};
 
-use super::ConvertError;
+use crate::convert::ConvertError;
 
 /// What a service asks for: an amount of one kind. 0 means a host that has some, as in Docker.
 pub fn decode(wire: Vec<Resource>) -> Result<GenericAmounts, ConvertError> {

@@ -1,9 +1,9 @@
 //! Settings that Swarm runs without harm and that have no effect here. They are removed from a
-//! request with a warning, before [`lossless`](super::lossless) would refuse them.
+//! request with a warning, before [`lossless`](crate::convert::lossless) would refuse them.
 
 use serde_json::Value;
 
-use super::network::{MTU_OPTION, is_bridge};
+use crate::convert::network::{MTU_OPTION, is_bridge};
 
 /// Removes them from the request for an overlay network, and returns the warnings.
 pub fn strip_network(request: &mut Value) -> Vec<String> {
@@ -56,8 +56,8 @@ pub fn strip_service(spec: &mut Value) -> Option<String> {
 mod tests {
     use serde_json::json;
 
-    use super::super::network::decode;
     use super::*;
+    use crate::convert::network::decode;
 
     #[test]
     fn unused_network_settings_are_warnings_but_misspelled_encryption_is_an_error() {

@@ -3,7 +3,7 @@
 use orch_api_types::{Job, Mode, Nothing, Replicated};
 use orch_core::objects::service::ServiceMode;
 
-use super::ConvertError;
+use crate::convert::ConvertError;
 
 pub fn decode(wire: Mode) -> Result<ServiceMode, ConvertError> {
     let replicated = |mode: Option<Replicated>| ServiceMode::Replicated {

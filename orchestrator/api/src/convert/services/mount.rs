@@ -4,8 +4,8 @@ use orch_api_types::{BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptio
 use orch_core::objects::mount::{self as model, MountSource, Propagation, Submounts};
 use serde_json::Value;
 
-use super::ConvertError;
-use super::scalar::nonempty;
+use crate::convert::ConvertError;
+use crate::convert::scalar::nonempty;
 
 const KINDS: &str = "bind, volume, tmpfs";
 

@@ -6,9 +6,9 @@ use orch_api_types::{AppArmor, Privileges, Seccomp, SelinuxContext};
 use orch_core::objects::task as model;
 use serde_json::{Map, Value};
 
-use super::ConvertError;
-use super::scalar::nonempty;
-use super::words::{self, Words};
+use crate::convert::ConvertError;
+use crate::convert::scalar::nonempty;
+use crate::convert::words::{self, Words};
 
 const SECCOMP_MODES: &Words<SeccompMode> = &[
     ("default", SeccompMode::Default),

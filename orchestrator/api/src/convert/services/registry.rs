@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName};
 use orch_core::objects::RegistryCredentials;
 use serde_json::{Map, Value};
 
-use super::ConvertError;
+use crate::convert::ConvertError;
 
 /// The header's name.
 pub const HEADER: HeaderName = HeaderName::from_static("x-registry-auth");

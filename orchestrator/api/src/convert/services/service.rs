@@ -8,8 +8,9 @@ use orch_core::objects::service as model;
 use orch_core::objects::task::{RestartCondition, RestartPolicy};
 use serde_json::{Value, json};
 
-use super::scalar::{nanos, nonzero_span, object, rfc3339};
-use super::{ConvertError, endpoint, lossless, mode, task_spec, words};
+use super::{endpoint, mode, task_spec};
+use crate::convert::scalar::{nanos, nonzero_span, object, rfc3339};
+use crate::convert::{ConvertError, lossless, words};
 
 /// Reads a posted spec whose networks have been resolved to ids. Refuses it if anything in it would
 /// be lost.

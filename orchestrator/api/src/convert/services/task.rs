@@ -13,12 +13,13 @@ use orch_core::objects::task::{TaskOwner, TaskStatus};
 use orch_core::objects::{Cause, Check};
 use orch_core::objects::{Network, SlotId, Task};
 use orch_core::store::State;
-use orch_core::task_state::{DesiredState, TaskState};
+use orch_core::tasks::task_state::{DesiredState, TaskState};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::scalar::rfc3339;
-use super::{endpoint, generic, network, task_spec};
+use super::{endpoint, generic, task_spec};
+use crate::convert::network;
+use crate::convert::scalar::rfc3339;
 use crate::wire::encoded::{Encoded, with_field};
 
 /// A task as Docker shows it.

@@ -6,12 +6,13 @@ use orch_api_types::{
     NetworkAttachment, Placement, Platform, Preference, ResourceAmounts, Resources, RestartPolicy,
     TaskSpec,
 };
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 use orch_core::objects::task as model;
 use serde_json::Value;
 
-use super::scalar::{nanos, nonzero_span};
-use super::{ConvertError, container, generic, log_driver, words};
+use super::{container, generic, log_driver};
+use crate::convert::scalar::{nanos, nonzero_span};
+use crate::convert::{ConvertError, words};
 
 /// The only runtime: orchd does not run plugins as services.
 const RUNTIME: &str = "container";

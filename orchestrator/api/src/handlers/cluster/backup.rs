@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use orch_api_types::orch;
-use orch_core::cluster_backup::separation;
+use orch_core::cluster::cluster_backup::separation;
 use orchd_cluster::manager;
 use orchd_daemon::backup::Backup;
 use orchd_daemon::{RestoreRequest, WantedAddresses};

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use orch_api_types::orch;
-use orch_core::cluster_backup;
+use orch_core::cluster::cluster_backup;
 use orch_core::control::{BackupCommand, Command};
 use orch_core::objects::Content;
 use orch_core::objects::backup_schedule::{BackupSettings, SavedCluster};

@@ -1,6 +1,5 @@
 //! `/nodes`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use std::sync::Arc;
@@ -9,11 +8,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use orch_api_types::orch;
+use orch_core::cluster::level::Level;
 use orch_core::control::{Command, find_node};
-use orch_core::level;
 use orch_core::objects::Node;
-use orch_core::orchestrate::drain_progress;
 use orch_core::store::State as Store;
+use orch_core::tasks::orchestrate::drain_progress;
 use serde_json::{Value, json};
 
 use crate::access::caller::Caller;
@@ -109,18 +108,19 @@ pub async fn remove(
 /// `GET /orch/versions`: the cluster's level, and each node's version of orchd and problem.
 pub async fn versions(State(api): State<Api>) -> Result<Json<orch::Versions>, ApiError> {
     let state = api.manager()?.state();
-    let behind: BTreeSet<_> = level::behind(&state).map(|node| &node.id).collect();
+    let levels = state
+        .nodes()
+        .flat_map(|node| &node.description)
+        .map(|host| host.level);
+    let newest = levels.fold(state.level(), Level::max);
     let nodes = state.nodes().map(|found| {
         let known = found.description.as_ref();
         orch::NodeVersion {
             id: found.id.to_string(),
             name: found.name().to_owned(),
-            version: known
-                .map(|known| known.orchd_version())
-                .unwrap_or_default()
-                .to_owned(),
-            level: found.level().0,
-            behind: behind.contains(&found.id),
+            version: known.map(|host| host.orchd.clone()).unwrap_or_default(),
+            level: known.map_or(0, |host| host.level.0),
+            behind: found.is_below(newest),
             problem: node::problem(found).to_owned(),
         }
     });

@@ -7,12 +7,13 @@ use axum::extract::State;
 use http::HeaderMap;
 use http::header::WARNING;
 use ipnet::IpNet;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::trust;
 use orch_core::control::{Command, NewSecrets};
-use orch_core::ids::NodeId;
 use orch_core::objects::cluster::{JoinTokens, RootCa, Rotation};
 use orch_core::objects::node::Availability;
 use orch_core::objects::{Cluster, ClusterSpec};
-use orch_core::{trust, validate};
+use orch_core::validate;
 use orchd_cluster::rpc::control::Control;
 use orchd_daemon::{
     AddressRequest, ForceNewClusterRequest, InitRequest, JoinRequest, Membership, WantedAddresses,
@@ -101,7 +102,7 @@ fn warning(text: Option<String>) -> HeaderMap {
 }
 
 /// Says that this node takes its address for that of a NAT, which no manager has confirmed.
-pub(super) fn nat_warning(api: &Api) -> HeaderMap {
+pub(crate) fn nat_warning(api: &Api) -> HeaderMap {
     let Membership::Member(member) = api.daemon.membership() else {
         return HeaderMap::new();
     };

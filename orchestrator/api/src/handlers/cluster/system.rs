@@ -137,7 +137,7 @@ pub async fn doctor(
     checks.extend(check_programs(api.daemon.options(), volumes.as_ref(), state.as_ref()).await);
     if let Some(state) = &state {
         checks.extend(preflight::unfit_nodes(state));
-        checks.extend(super::addresses::checks(state));
+        checks.extend(crate::handlers::networking::addresses::checks(state));
         checks.push(full_sockets(&api, state));
     }
     if let Some(plane) = api.daemon.plane() {

@@ -10,7 +10,6 @@ use axum::response::{IntoResponse as _, Response};
 use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderMap, Method};
 use orch_core::control::find_node;
-use orch_core::objects::Level;
 use serde::Serialize;
 
 use crate::access::caller::Caller;
@@ -79,9 +78,6 @@ pub async fn of_node(
     }
     let unavailable =
         |why| ApiError::unavailable(format!("no metrics of node {}: {why}", node.name()));
-    if node.level() < Level::FIFTH {
-        return Err(unavailable("upgrade its orchd to 0.5.0 or newer"));
-    }
     let body = tokio::time::timeout(
         TIMEOUT,
         call::send(&manager, &node.id, Method::GET, NODE_PATH),

@@ -6,10 +6,10 @@ use axum::{Json, Router};
 use http::StatusCode;
 use orch_api_types::orch;
 use orch_core::control::{Command, ReceiverCommand, check_receiver_name, find_receiver};
-use orch_core::notify::{Alert, Message};
+use orch_core::monitoring::notify::{Alert, Message};
+use orch_core::monitoring::problems::{Kind, Problem};
 use orch_core::objects::receiver::{Delivery, Format, SecretUrl};
 use orch_core::objects::{Meta, Receiver};
-use orch_core::problems::{Kind, Problem};
 use orchd_cluster::manager::now;
 
 use crate::access::caller::Caller;

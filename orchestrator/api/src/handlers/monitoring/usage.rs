@@ -6,9 +6,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch;
+use orch_core::base::ids::{NodeId, TaskId};
 use orch_core::control::find_service;
-use orch_core::ids::{NodeId, TaskId};
-use orch_core::objects::{Level, Task};
+use orch_core::objects::Task;
 use orch_core::usage::TaskDetails;
 use orchd_cluster::rpc::control::Control;
 
@@ -54,14 +54,13 @@ pub async fn usage(
     Ok(Json(shown))
 }
 
-/// Asks the nodes of these tasks. Older nodes send the details with their samples.
+/// Asks the nodes of these tasks.
 async fn ask_for_details(manager: &Control, tasks: &[&Task]) -> BTreeMap<NodeId, Details> {
     let state = manager.state();
     let wanted: BTreeSet<&NodeId> = tasks.iter().filter_map(|task| task.node.as_ref()).collect();
     let nodes = state
         .nodes()
         .filter(|node| wanted.contains(&node.id) && node.may_serve())
-        .filter(|node| node.level() >= Level::FIFTH)
         .map(|node| node.id.clone())
         .collect();
     call::gather(manager, nodes, NODE_PATH, TIMEOUT).await

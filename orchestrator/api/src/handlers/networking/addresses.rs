@@ -9,7 +9,9 @@ use axum::{Json, Router};
 use http::StatusCode;
 use orch_api_types::orch;
 use orch_core::control::{AddressCommand, Command, find_node};
-use orch_core::floating::{is_available, is_known_everywhere, problem, quorum_warning, refusal};
+use orch_core::networking::floating::{
+    is_available, is_known_everywhere, problem, quorum_warning, refusal,
+};
 use orch_core::objects::FloatingIp;
 use orch_core::objects::floating::Announce;
 use orch_core::store::State as Store;

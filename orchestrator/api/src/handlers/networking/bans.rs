@@ -9,9 +9,7 @@ use http::StatusCode;
 use ipnet::IpNet;
 use orch_api_types::orch;
 use orch_core::control::{BanCommand, Command};
-use orch_core::objects::Level;
 use orch_core::objects::ban::{BanOwner, Until};
-use orch_core::store::State as Store;
 use orch_units::{parse_ban_range, show_range};
 use orchd_cluster::manager::now;
 use serde_json::Value;
@@ -58,11 +56,10 @@ fn expiry(until: Until) -> Option<String> {
     }
 }
 
-/// The owner that a request names. fail2ban must keep working during an upgrade, so it is ignored
-/// until the cluster can store it. It is in the query, because 0.4.0 refuses unknown body fields.
-fn owner(state: &Store, params: &Params) -> Option<String> {
+/// The owner that a request names.
+fn owner(params: &Params) -> Option<String> {
     let name = params.text("owner");
-    (!name.is_empty() && state.level() >= Level::FIFTH).then(|| name.to_owned())
+    (!name.is_empty()).then(|| name.to_owned())
 }
 
 async fn add(
@@ -76,7 +73,7 @@ async fn add(
         ranges,
         duration: spec.seconds.map(Duration::from_secs),
         reason: spec.reason,
-        owner: owner(&manager.state(), &params),
+        owner: owner(&params),
     };
     caller.run(&manager, Command::Ban(command)).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -90,7 +87,7 @@ async fn remove(
 ) -> Result<Json<orch::Unbanned>, ApiError> {
     let ((_, ranges), manager) = (parse(body)?, api.manager()?);
     let state = manager.state();
-    let owner = owner(&state, &params);
+    let owner = owner(&params);
     let is_meant = |known: BanOwner| owner.as_ref().is_none_or(|name| known.name == *name);
     let is_missing = |range: &&IpNet| {
         state

@@ -9,7 +9,7 @@ use axum::{Json, Router};
 use http::StatusCode;
 use orch_api_types::orch;
 use orch_core::control::{HttpCommand, find_file};
-use orch_core::http::status;
+use orch_core::networking::http::status;
 use orch_core::objects::http::certificate::Issuer;
 use orch_core::objects::{Certificate, FileKind, HostName};
 use orch_core::store::State as Store;

@@ -7,10 +7,10 @@ use axum::body::Body;
 use axum::extract::State;
 use http::{Request, StatusCode};
 use orch_api_types::orch;
+use orch_core::base::ids::NetworkId;
 use orch_core::control::{
     Command, Switch, absent_hosts, encryption_warnings, find_network, untested_hosts,
 };
-use orch_core::ids::NetworkId;
 use orchd_cluster::rpc::control::{Control, Freshness};
 
 use crate::access::caller::Caller;

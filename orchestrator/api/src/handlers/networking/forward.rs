@@ -15,7 +15,7 @@ use http::StatusCode;
 use http::header::{CONNECTION, UPGRADE};
 use hyper_util::rt::TokioIo;
 use orch_core::control::{find_service, forward_address};
-use orch_core::sleep::WAKE_TIMEOUT;
+use orch_core::projects::sleep::WAKE_TIMEOUT;
 use tokio::io::{self, AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 

@@ -8,7 +8,7 @@ use axum::{Json, Router};
 use http::StatusCode;
 use orch_api_types::orch;
 use orch_core::control::{Command, HttpCommand};
-use orch_core::http::status;
+use orch_core::networking::http::status;
 use orch_core::objects::http::middleware::Middleware;
 use orchd_cluster::manager::now;
 
@@ -31,7 +31,7 @@ pub fn routes() -> Router<Api> {
 }
 
 /// Has the leader make a change.
-pub(super) async fn run(
+pub(crate) async fn run(
     api: &Api,
     caller: &Caller,
     command: HttpCommand,
@@ -105,7 +105,7 @@ async fn list_middlewares(
     caller: Caller,
 ) -> Result<Json<Vec<orch::Middleware>>, ApiError> {
     let state = api.manager()?.state();
-    let mut routes = Vec::from_iter(orch_core::http::routes::all(&state));
+    let mut routes = Vec::from_iter(orch_core::networking::http::routes::all(&state));
     routes.retain(|route| caller.scope().has(&route.service.spec.labels));
     let all = state
         .http()

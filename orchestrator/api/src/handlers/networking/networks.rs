@@ -23,16 +23,16 @@ use serde_json::{Value, json};
 
 use crate::access::caller::Caller;
 use crate::context::Api;
-use crate::convert::ignored;
 use crate::convert::network as convert;
+use crate::convert::services::ignored;
 use crate::engine::engine_networks::{
     REACHING, engine_name, engine_network_path, is_engines_own, reach_engine, until_engine_has,
 };
 use crate::engine::proxy;
 use crate::engine::upstream::{OPTIONAL_TIMEOUT, Upstream, UpstreamError};
 use crate::error::ApiError;
-use crate::handlers::encryption;
-use crate::handlers::known_networks::Known;
+use crate::handlers::networking::encryption;
+use crate::handlers::networking::known_networks::Known;
 use crate::server::turns::Turns;
 use crate::wire::extract::{self, Params, Path};
 use crate::wire::filters::Filters;

@@ -10,8 +10,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use futures_util::future::join_all;
 use orch_api_types::orch::{PlannedPort, PortCheck, PortHolder, PortHolders};
-use orch_core::network::Protocol;
-use orch_core::objects::Level;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::node::TakenPort;
 use orch_core::store::State as Store;
 use orchd_node::listeners::{self, WantedPort};
@@ -53,9 +52,7 @@ async fn check(
     }
     let (mut names, mut calls) = (Vec::new(), Vec::new());
     for node in state.nodes() {
-        if node.may_serve() && node.level() < Level::SIXTH {
-            found.missing_nodes.push(node.name().to_owned());
-        } else if node.may_serve() {
+        if node.may_serve() {
             names.push(node.name());
             let call = call::post::<Vec<TakenPort>>(&manager, &node.id, NODE_PATH, &wanted);
             calls.push(timeout(TIMEOUT, call));

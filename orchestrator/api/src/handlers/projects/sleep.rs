@@ -5,12 +5,12 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use orch_api_types::orch;
 use orch_core::control::Command;
-use orch_core::health::{Health, is_on_lost_node};
+use orch_core::monitoring::health::{Health, is_on_lost_node};
 use orch_core::objects::SleepPhase;
 use orch_core::objects::token::Scope;
-use orch_core::orchestrate::sleep_obstacle;
-use orch_core::sleep::{client_origin, idle_timeout, needed_memory, unready_service};
+use orch_core::projects::sleep::{client_origin, idle_timeout, needed_memory, unready_service};
 use orch_core::store::State as Store;
+use orch_core::tasks::orchestrate::sleep_obstacle;
 use orchd_cluster::manager::now;
 
 use crate::access::caller::Caller;

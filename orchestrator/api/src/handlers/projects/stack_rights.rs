@@ -10,9 +10,10 @@ use serde_json::json;
 
 use crate::access::caller::Caller;
 use crate::context::Api;
-use crate::convert::{ignored, network};
+use crate::convert::network;
+use crate::convert::services::ignored;
 use crate::error::{ApiError, RefusedFields};
-use crate::handlers::services;
+use crate::handlers::workloads::services;
 use crate::wire::extract::JsonBody;
 use crate::wire::version::ClientVersion;
 

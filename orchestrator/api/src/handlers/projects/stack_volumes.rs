@@ -18,17 +18,17 @@ use orch_core::control::{Command, VolumeCommand, check_volume_removal};
 use orch_core::objects::Node;
 use orch_core::objects::ownership::{COPY_OF, has_inherited_labels, is_created_by, is_named_after};
 use orch_core::objects::token::stack_of;
-use orch_core::volume_binding::unavailability;
-use orch_core::volume_lifecycle::users_by_volume;
+use orch_core::volumes::volume_binding::unavailability;
+use orch_core::volumes::volume_lifecycle::users_by_volume;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::engine::EngineVolume;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::volumes;
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
+use crate::handlers::volumes;
 use crate::peers::call;
 use crate::wire::extract::{Params, Path};
 
@@ -97,7 +97,7 @@ pub async fn remove(
 }
 
 /// Deletes the volumes in `names=A,B` on all nodes. `run` has the leader remove a volume's record.
-pub(super) async fn delete<F: Future<Output = Result<Option<String>, ApiError>>>(
+pub(crate) async fn delete<F: Future<Output = Result<Option<String>, ApiError>>>(
     manager: &Control,
     stack: &str,
     mut params: Params,
@@ -166,7 +166,7 @@ fn names(params: &Params) -> BTreeSet<&str> {
     params.text("names").split(',').collect()
 }
 
-pub(super) async fn ask_all(
+pub(crate) async fn ask_all(
     manager: Control,
     method: Method,
     stack: &str,

@@ -7,9 +7,9 @@ use axum::extract::State;
 use futures_util::future::join_all;
 use http::Method;
 use orch_api_types::orch::{Audit, AuditRecord};
+use orch_core::base::time::Timestamp;
 use orch_core::control::find_node;
-use orch_core::objects::{Level, Node};
-use orch_core::time::Timestamp;
+use orch_core::objects::Node;
 
 use crate::audit::{self, Filter, Outcome};
 use crate::context::Api;
@@ -95,9 +95,9 @@ async fn read_copies(
         manager.state(),
         format!("{COPIES_PATH}?{}", params.with("node", origin)),
     );
-    let others = state.nodes().filter(|node| {
-        node.manager.is_some() && node.id != member.node_id && node.level() >= Level::FIFTH
-    });
+    let others = state
+        .nodes()
+        .filter(|node| node.manager.is_some() && node.id != member.node_id);
     let requests = others.map(|node| {
         call::json_within::<Vec<AuditRecord>>(&manager, &node.id, Method::GET, &path, TIMEOUT)
     });

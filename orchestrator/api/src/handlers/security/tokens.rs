@@ -7,8 +7,8 @@ use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use http::StatusCode;
 use orch_api_types::orch;
+use orch_core::base::ids::TokenId;
 use orch_core::control::{Command, TokenCommand, find_token};
-use orch_core::ids::TokenId;
 use orch_core::objects::{Meta, Token};
 use orch_units::Digest;
 use orchd_cluster::manager::now;
@@ -19,7 +19,7 @@ use crate::access::token::new_secret;
 use crate::context::Api;
 use crate::convert::token as convert;
 use crate::error::ApiError;
-use crate::handlers::remote_api;
+use crate::handlers::security::remote_api;
 use crate::secret::hash;
 use crate::wire::extract::{JsonBody, Path};
 

@@ -4,7 +4,7 @@ use axum::extract::State;
 use orch_core::control::{Command, find_node, find_service};
 use orch_core::objects::Service;
 use orch_core::store::State as Store;
-use orch_core::volume_binding;
+use orch_core::volumes::volume_binding;
 
 use crate::access::caller::Caller;
 use crate::context::Api;

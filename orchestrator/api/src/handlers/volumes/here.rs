@@ -28,7 +28,7 @@ pub(super) const PATH: &str = crate::peers::bulk::evidence::NODE_VOLUMES_PATH;
 /// Time for adding up the files of all copies. Sizes that take longer stay unknown.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `GET` with `names=A,B`: a [`Removability`] for each of these that the node has. Level 6.
+/// `GET` with `names=A,B`: a [`Removability`] for each of these that the node has.
 pub(super) const REMOVABILITY_PATH: &str = "/orch/volume-removability";
 /// How long that waits for tasks that are being stopped.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,7 +50,6 @@ pub(super) struct Found {
     pub id: String,
     pub path: String,
     pub size: Option<u64>,
-    #[serde(default)]
     pub copy: Option<DiskCopy>,
 }
 

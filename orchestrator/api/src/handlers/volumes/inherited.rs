@@ -8,10 +8,10 @@ use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch;
 use orch_core::objects::Repository;
-use orch_core::snapshots::VolumeSnapshot;
-use orch_core::volume_lifecycle::defaults::{Contents, find_writer};
-use orch_core::volume_lifecycle::inherited::{Selection, removable};
-use orch_core::volume_lifecycle::read_repository;
+use orch_core::volumes::snapshots::VolumeSnapshot;
+use orch_core::volumes::volume_lifecycle::defaults::{Contents, find_writer};
+use orch_core::volumes::volume_lifecycle::inherited::{Selection, removable};
+use orch_core::volumes::volume_lifecycle::read_repository;
 use orchd_node::restic::{Restic, UnusedData};
 use serde::{Deserialize, Serialize};
 

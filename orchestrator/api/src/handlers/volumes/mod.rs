@@ -17,11 +17,9 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::Method;
 use orch_api_types::orch;
+use orch_core::base::ids::CopyId;
 use orch_core::control::{Command, VolumeCommand, find_live_node, find_node};
-use orch_core::ids::CopyId;
-use orch_core::objects::Level;
-use orch_core::volume_lifecycle::recovery_plan::can_restore_together;
-use orch_core::volume_lifecycle::{self, Departure, RestoreRequest};
+use orch_core::volumes::volume_lifecycle::{self, Departure, RestoreRequest};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 
@@ -66,7 +64,7 @@ struct Action(&'static str, fn(String, Arguments) -> Option<VolumeCommand>);
 
 /// The parameters of an [`Action`].
 struct Arguments {
-    node: Option<orch_core::ids::NodeId>,
+    node: Option<orch_core::base::ids::NodeId>,
     copy: Option<CopyId>,
     repository: Option<String>,
     snapshot: Option<String>,
@@ -134,13 +132,9 @@ async fn act(
         new_name: given("as"),
         companions: parse_companions(params.text("with"))?,
     };
-    if !arguments.companions.is_empty() && !can_restore_together(&manager.state()) {
-        let reason = "restoring volumes together needs orchd 0.6.0 on every manager";
-        return Err(ApiError::bad_request(reason));
-    }
     let missing = || ApiError::bad_request("name a node, or for a clone the new volume");
     let command = command(name, arguments).ok_or_else(missing)?;
-    let may_queue = params.truth("queue")? && manager.state().level() >= Level::FIFTH;
+    let may_queue = params.truth("queue")?;
     let command = if may_queue { command.queued() } else { command };
     let operation = caller.run(&manager, Command::Volume(command)).await?;
     Ok(Json(orch::VolumeChanged { operation }))

@@ -8,14 +8,14 @@ use orch_api_types::orch::{
     PlanAccepted, RestoredVolume, SavedDeployment, StackBackup, StackBackupRequest, StackBackups,
     StackRestorePreview, StackRestoreRequest,
 };
+use orch_core::base::time::Timestamp;
 use orch_core::control::Command;
 use orch_core::control::stack::data::{self, Moment, ProjectBackup, ProjectRestore};
 use orch_core::control::stack::{StackCommand, current_stack};
 use orch_core::objects::backups::DeploymentStamp;
-use orch_core::snapshots::Relation;
 use orch_core::store::State as Store;
-use orch_core::time::Timestamp;
-use orch_stack::data::{RestoreOrder, RestoreSource};
+use orch_core::volumes::snapshots::Relation;
+use orch_project::data::{RestoreOrder, RestoreSource};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 use serde::de::DeserializeOwned;

@@ -5,11 +5,13 @@ use axum::extract::State;
 use orch_api_types::orch;
 use orch_core::objects::Volume;
 use orch_core::store::State as Store;
-use orch_core::volume_binding::awaited_nodes;
-use orch_core::volume_lifecycle::defaults::find_writer;
-use orch_core::volume_lifecycle::recovery::{Source, blocker, lost_volumes, undecided};
-use orch_core::volume_lifecycle::recovery_plan::Plan;
-use orch_core::volume_lifecycle::{default_repository, named_repositories, read_repository};
+use orch_core::volumes::volume_binding::awaited_nodes;
+use orch_core::volumes::volume_lifecycle::defaults::find_writer;
+use orch_core::volumes::volume_lifecycle::recovery::{Source, blocker, lost_volumes, undecided};
+use orch_core::volumes::volume_lifecycle::recovery_plan::Plan;
+use orch_core::volumes::volume_lifecycle::{
+    default_repository, named_repositories, read_repository,
+};
 
 use super::snapshots;
 use crate::context::Api;

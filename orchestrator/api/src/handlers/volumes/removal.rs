@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use http::{Method, StatusCode};
 use orch_api_types::orch::{NodeVolume, StackVolumes};
 use orch_core::control::{Command, VolumeCommand, check_volume_removal};
-use orch_core::objects::{Level, Node, Volume};
+use orch_core::objects::{Node, Volume};
 use orchd_cluster::rpc::control::{Control, Freshness};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -135,8 +135,6 @@ fn plan(name: &str, record: Option<&Volume>, responses: Responses) -> Result<Pla
         };
         let found = match response {
             Ok(mut all) => all.remove(name),
-            // An older node cannot be asked beforehand.
-            Err(_) if node.level() < Level::SIXTH && node.may_serve() => Some(reported(None)),
             Err(error) if is_listed || node.has_volume(name) => Some(reported(Some(format!(
                 "{error}: bring that node back, or remove it with \"orchctl node rm\""
             )))),

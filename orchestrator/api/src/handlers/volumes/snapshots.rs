@@ -8,12 +8,12 @@ use axum::Json;
 use axum::extract::State;
 use futures_util::{StreamExt as _, stream};
 use orch_api_types::orch;
-use orch_core::ids::NodeId;
-use orch_core::objects::{Level, Node, Repository};
-use orch_core::snapshots::{Catalog, Listed};
+use orch_core::base::ids::NodeId;
+use orch_core::objects::{Node, Repository};
 use orch_core::store::State as Store;
-use orch_core::volume_lifecycle::defaults::Contents;
-use orch_core::volume_lifecycle::{named_repositories, read_repository};
+use orch_core::volumes::snapshots::{Catalog, Listed};
+use orch_core::volumes::volume_lifecycle::defaults::Contents;
+use orch_core::volumes::volume_lifecycle::{named_repositories, read_repository};
 use orchd_cluster::rpc::control::Control;
 use orchd_node::restic::{Failure, Restic};
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ pub(super) enum Reading {
     /// It lacks restic or the repository's directory, which another node may have.
     Unable(String),
     Failed(String),
-    /// A variant of its own, so that an older manager does not take it for all snapshots.
+    /// Some snapshots could not be read.
     Partial {
         snapshots: Vec<Listed>,
         unreadable: Vec<String>,
@@ -184,7 +184,7 @@ async fn read_anywhere(
 /// The volumes' own nodes first, and then managers: both may have the secret anyway.
 fn other_nodes(state: &Store, owners: &BTreeSet<NodeId>) -> Vec<Arc<Node>> {
     let nodes = state.nodes().cloned();
-    let nodes = nodes.filter(|node| node.may_serve() && node.level() >= Level::FIFTH);
+    let nodes = nodes.filter(|node| node.may_serve() && node.description.is_some());
     let mut nodes = Vec::from_iter(nodes.filter(|node| node.name() != orchd_node::host::name()));
     nodes.sort_by_key(|node| (!owners.contains(&node.id), node.manager.is_none()));
     nodes.truncate(MAX_OTHER_NODES);

@@ -12,13 +12,11 @@ use axum::Json;
 use axum::extract::State;
 use futures_util::{StreamExt as _, stream};
 use orch_api_types::orch::{self, FailedLine, FailedTask};
+use orch_core::base::ids::{NodeId, ServiceId, TaskId};
+use orch_core::base::time::Timestamp;
 use orch_core::control::find_service;
-use orch_core::ids::{NodeId, ServiceId, TaskId};
-use orch_core::objects::Level;
 use orch_core::store::State as Store;
-use orch_core::time::Timestamp;
 use orchd_cluster::rpc::control::Control;
-use orchd_link::log_block::nanoseconds;
 use orchd_node::failed_logs::FailedLogs;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -27,6 +25,7 @@ use crate::audit;
 use crate::context::Api;
 use crate::error::ApiError;
 use crate::peers::call;
+use crate::peers::logs::nanoseconds;
 use crate::wire::extract::{Params, Path};
 
 /// A node's route, which only managers can call.
@@ -61,34 +60,46 @@ pub struct Found {
     dropped: u64,
 }
 
-/// `GET`, with `since` and `until`. All nodes are asked: the cluster has forgotten where these
-/// tasks ran.
+/// `GET`, with `since` and `until`.
 pub async fn read(
     State(api): State<Api>,
     Path(id): Path,
     params: Params,
 ) -> Result<Json<orch::FailedLogs>, ApiError> {
     let manager = api.manager()?;
+    let service = find_service(&manager.state(), &id)?;
+    let (since, until) = (params.moment("since")?, params.moment("until")?);
+    Ok(Json(
+        gather(&manager, &service.id, since.unwrap_or(0), until).await,
+    ))
+}
+
+/// Asks all nodes: the cluster has forgotten where these tasks ran.
+pub async fn gather(
+    manager: &Control,
+    service: &ServiceId,
+    since: u64,
+    until: Option<u64>,
+) -> orch::FailedLogs {
     let state = manager.state();
-    let service = find_service(&state, &id)?;
-    let since = Timestamp::from_nanos(params.moment("since")?.unwrap_or(0));
-    let until = Timestamp::from_nanos(params.moment("until")?.unwrap_or(u64::MAX));
-    let nodes = state.nodes().filter(|node| node.level() >= Level::FIFTH);
+    let since = Timestamp::from_nanos(since);
+    let until = Timestamp::from_nanos(until.unwrap_or(u64::MAX));
+    let nodes = state.nodes().filter(|node| node.description.is_some());
     let requests = Vec::from_iter(nodes.map(|node| {
         let listed = state
-            .tasks_of(Some(&service.id))
+            .tasks_of(Some(service))
             .filter(|task| task.node.as_ref() == Some(&node.id));
         let query = Query {
             node: node.id.clone(),
-            service: service.id.clone(),
+            service: service.clone(),
             period: since..=until,
             listed: listed.map(|task| task.id.clone()).collect(),
         };
-        ask(&manager, node.name(), query)
+        ask(manager, node.name(), query)
     }));
     let mut responses = stream::iter(requests).buffer_unordered(PARALLEL_NODES);
     let (mut tasks, mut dropped, mut omitted) = (Vec::new(), 0_u64, 0);
-    let mut warnings = Vec::from_iter(history_warning(&state, &service.id, since));
+    let mut warnings = Vec::from_iter(history_warning(&state, service, since));
     while let Some(response) = responses.next().await {
         match response {
             Ok(found) => {
@@ -105,7 +116,7 @@ pub async fn read(
     warnings.extend(
         (omitted > 0).then(|| format!("{omitted} earlier failed tasks are left out: use --until")),
     );
-    Ok(Json(orch::FailedLogs { tasks, warnings }))
+    orch::FailedLogs { tasks, warnings }
 }
 
 async fn ask(manager: &Control, name: &str, query: Query) -> Result<Found, String> {
@@ -190,7 +201,7 @@ async fn announce_removals(manager: Control) -> Option<()> {
         let _elapsed = timeout(REMOVAL_DELAY, collecting).await;
         let mut requests = Vec::new();
         for node in before.nodes() {
-            if node.level() >= Level::SIXTH && node.may_serve() {
+            if node.may_serve() {
                 requests.push(remove_on(&manager, node.id.clone(), &removed));
             }
         }

@@ -30,7 +30,7 @@ pub struct Posted<'a> {
     /// Whether the client wants the digest in the image's name.
     pub wants_digest: bool,
     /// The services that are deployed together with it.
-    pub planned: &'a orch_stack::Names,
+    pub planned: &'a orch_project::Names,
 }
 
 /// Records the digest of the spec's tag. Returns a warning for the user.
@@ -41,7 +41,7 @@ pub async fn pin(
 ) -> Option<String> {
     let lookup = TagLookup::of(posted.state, posted.service, spec, posted.wants_digest)?;
     if let Some(pushed) = Manifest::of_pushed(posted.state, &spec.task.container.image) {
-        return lookup.apply(posted.state, posted.service, spec, Ok(pushed));
+        return lookup.apply(posted.service, spec, Ok(pushed));
     }
     let timeout = match lookup {
         // `registry` has its own timeouts, which allow for slow registries.
@@ -55,7 +55,7 @@ pub async fn pin(
         Ok(Ok(Some(Err(error))) | Err(error)) => Err(error.to_string()),
         Ok(Ok(None)) | Err(_) => Err("the request timed out".to_owned()),
     };
-    lookup.apply(posted.state, posted.service, spec, manifest)
+    lookup.apply(posted.service, spec, manifest)
 }
 
 /// The response to `GET /distribution/IMAGE/json` if the image was pushed to the cluster. Docker's

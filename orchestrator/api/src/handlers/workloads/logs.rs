@@ -9,12 +9,11 @@ use futures_util::{StreamExt as _, stream};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use orch_core::control::{find_service, find_task};
-use orch_proto::{LogOptions, LogText, ReadLogsRequest};
-use orchd_cluster::rpc::log_reader::TaskLines;
-use orchd_link::log_block::nanoseconds;
+use orchd_node::engine::LogText;
 
 use crate::context::Api;
 use crate::error::ApiError;
+use crate::peers::logs::{self, Output, Selection, Source, Wish};
 use crate::wire::extract::{Params, Path};
 use crate::wire::truncated;
 use crate::wire::version::ClientVersion;
@@ -34,13 +33,12 @@ pub async fn of_service(
     params: Params,
 ) -> Result<Response, ApiError> {
     let service = find_service(&api.manager()?.state(), &id)?;
-    let wanted = ReadLogsRequest {
-        service_id: service.id.to_string(),
-        options: Some(options(&params)?),
-        ..ReadLogsRequest::default()
+    let source = Source::Service {
+        id: service.id.clone(),
+        slot: None,
     };
-    let form = Form::of(service.spec.task.container.tty, client, &params);
-    answer(&api, wanted, form, &params).await
+    let form = Form::of(service.spec.task.container.tty, client);
+    answer(&api, source, form, &params)
 }
 
 /// `GET /tasks/{id}/logs`.
@@ -51,18 +49,8 @@ pub async fn of_task(
     params: Params,
 ) -> Result<Response, ApiError> {
     let task = find_task(&api.manager()?.state(), &id)?;
-    let wanted = ReadLogsRequest {
-        task_id: task.id.to_string(),
-        options: Some(options(&params)?),
-        ..ReadLogsRequest::default()
-    };
-    answer(
-        &api,
-        wanted,
-        Form::of(task.spec.container.tty, client, &params),
-        &params,
-    )
-    .await
+    let form = Form::of(task.spec.container.tty, client);
+    answer(&api, Source::Task(task.id.clone()), form, &params)
 }
 
 /// How the lines are sent.
@@ -74,9 +62,7 @@ struct Form {
 
 impl Form {
     /// A terminal has only one stream. Before API 1.42 both forms had the same content type.
-    /// With `framed=1`, a terminal's lines get headers too, so that a client can sort them.
-    fn of(tty: bool, client: ClientVersion, params: &Params) -> Self {
-        let tty = tty && !params.flag("framed");
+    fn of(tty: bool, client: ClientVersion) -> Self {
         Self {
             multiplexed: !tty,
             content_type: match tty || client.is_before(42) {
@@ -87,55 +73,59 @@ impl Form {
     }
 }
 
-fn options(params: &Params) -> Result<LogOptions, ApiError> {
-    let (stdout, stderr) = (params.flag("stdout"), params.flag("stderr"));
-    if !stdout && !stderr {
-        return Err(ApiError::bad_request(
-            "Bad parameters: you must choose at least one stream",
-        ));
-    }
+/// The parameters `follow`, `tail`, `since` and `until`.
+pub fn selection(params: &Params) -> Result<Selection, ApiError> {
     let tail = match params.text("tail") {
-        "" | "all" => "all",
-        text if text.parse::<u32>().is_ok() => text,
-        text => {
-            return Err(ApiError::bad_request(format!(
+        "" | "all" => None,
+        text => Some(text.parse().map_err(|_| {
+            ApiError::bad_request(format!(
                 "invalid tail \"{text}\": tail value must be a positive integer or \"all\""
-            )));
-        }
+            ))
+        })?),
     };
-    Ok(LogOptions {
-        stdout,
-        stderr,
+    Ok(Selection {
+        only: None,
         follow: params.flag("follow"),
-        details: params.flag("details"),
-        tail: tail.to_owned(),
+        tail,
         since: params.moment("since")?.unwrap_or_default(),
-        skip: 0,
+        until: params.moment("until")?.filter(|until| *until > 0),
     })
 }
 
-async fn answer(
-    api: &Api,
-    wanted: ReadLogsRequest,
-    form: Form,
-    params: &Params,
-) -> Result<Response, ApiError> {
+fn answer(api: &Api, source: Source, form: Form, params: &Params) -> Result<Response, ApiError> {
+    let only = match (params.flag("stdout"), params.flag("stderr")) {
+        (true, true) => None,
+        (true, false) => Some(Output::Stdout),
+        (false, true) => Some(Output::Stderr),
+        (false, false) => {
+            let words = "Bad parameters: you must choose at least one stream";
+            return Err(ApiError::bad_request(words));
+        }
+    };
+    let wish = Wish::Read(
+        source,
+        Selection {
+            only,
+            ..selection(params)?
+        },
+    );
     let shown = Shown {
         timestamps: params.flag("timestamps"),
         details: params.flag("details"),
         multiplexed: form.multiplexed,
     };
-    let until = params.moment("until")?.filter(|until| *until > 0);
-    let lines = api.manager()?.logs(wanted).await?;
-    let body = lines.flat_map(move |lines| match lines {
-        Ok(mut lines) => {
-            if until.is_some() && !lines.is_notice {
-                lines.lines.retain(|line| nanoseconds(&line.time) <= until);
-            }
-            stream::iter([Ok(shown.render(&lines).into())]).left_stream()
+    let body = logs::read(api, stream::iter([wish]))?.flat_map(move |read| match read {
+        Ok(read) => {
+            let service = read.task.service().map_or("", |id| id.as_str());
+            let context = [
+                ("node", read.node.as_str()),
+                ("service", service),
+                ("task", read.task.id.as_str()),
+            ];
+            stream::iter([Ok(shown.render(context, &read.lines).into())]).left_stream()
         }
-        Err(status) => {
-            let message = shown.framed(ERROR, &[status.message().as_bytes()]);
+        Err(error) => {
+            let message = shown.framed(ERROR, &[error.to_string().as_bytes()]);
             truncated::after(message.into()).right_stream()
         }
     });
@@ -156,17 +146,12 @@ struct Shown {
 impl Shown {
     /// `[TIME ][DETAILS ]TEXT` for each line. The details have the ids of the line's node, service
     /// and task, which clients show as `web.1@host`.
-    fn render(self, lines: &TaskLines) -> Vec<u8> {
-        let context = [
-            ("node", &lines.node),
-            ("service", &lines.service),
-            ("task", &lines.task),
-        ];
+    fn render(self, context: [(&str, &str); 3], lines: &[LogText]) -> Vec<u8> {
         let context = context.map(|(noun, id)| format!("com.docker.swarm.{noun}.id={id}"));
         let alone = context.join(",");
         let size = |line: &LogText| HEADER + line.time.len() + alone.len() + line.text.len() + 2;
-        let mut out = Vec::with_capacity(lines.lines.iter().map(size).sum());
-        for line in &lines.lines {
+        let mut out = Vec::with_capacity(lines.iter().map(size).sum());
+        for line in lines {
             let details = match line.details.is_empty() {
                 true => Cow::Borrowed(&alone),
                 false => Cow::Owned(with_others(&context, line)),
@@ -213,6 +198,8 @@ fn with_others(context: &[String], line: &LogText) -> String {
 mod tests {
     use super::*;
 
+    const CONTEXT: [(&str, &str); 3] = [("node", "n"), ("service", "s"), ("task", "t")];
+
     #[test]
     fn log_line_is_shown_with_its_time_and_origin_on_request() {
         let line = LogText {
@@ -221,20 +208,14 @@ mod tests {
             text: "hello\n".into(),
             ..LogText::default()
         };
-        let lines = TaskLines {
-            task: "t".to_owned(),
-            node: "n".to_owned(),
-            service: "s".to_owned(),
-            lines: vec![line],
-            is_notice: false,
-        };
+        let lines = [line];
         let text = |timestamps, details| {
             let shown = Shown {
                 timestamps,
                 details,
                 multiplexed: false,
             };
-            String::from_utf8(shown.render(&lines)).unwrap()
+            String::from_utf8(shown.render(CONTEXT, &lines)).unwrap()
         };
         assert_eq!(text(false, false), "hello\n");
         assert_eq!(text(true, false), "2026-01-02T03:04:05.000000006Z hello\n");
@@ -247,21 +228,17 @@ mod tests {
 
     #[test]
     fn each_log_line_has_its_own_frame_in_a_multiplexed_stream() {
-        let [first, second] = [("a", true), ("bc", false)].map(|(text, stderr)| LogText {
+        let lines = [("a", true), ("bc", false)].map(|(text, stderr)| LogText {
             stderr,
             text: text.into(),
             ..LogText::default()
         });
-        let lines = TaskLines {
-            lines: vec![first, second],
-            ..TaskLines::default()
-        };
         let shown = Shown {
             timestamps: false,
             details: false,
             multiplexed: true,
         };
         let expected = b"\x02\0\0\0\0\0\0\x01a\x01\0\0\0\0\0\0\x02bc";
-        assert_eq!(shown.render(&lines), expected);
+        assert_eq!(shown.render(CONTEXT, &lines), expected);
     }
 }

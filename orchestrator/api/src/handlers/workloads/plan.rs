@@ -6,17 +6,17 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use orch_api_types::orch;
+use orch_core::base::ids::{NodeId, ServiceId};
+use orch_core::cluster::plan::{self, Plan, Step};
 use orch_core::control::{find_node, find_service};
-use orch_core::health::is_on_lost_node;
-use orch_core::ids::{NodeId, ServiceId};
+use orch_core::monitoring::health::is_on_lost_node;
+use orch_core::networking::primary;
 use orch_core::objects::task::TaskOwner;
 use orch_core::objects::{Service, Task};
-use orch_core::orchestrate::{exhausted_slots, hindrance};
-use orch_core::plan::{self, Plan, Step};
-use orch_core::primary;
-use orch_core::schedule;
 use orch_core::store::State as Store;
-use orch_core::task_state::TaskState;
+use orch_core::tasks::orchestrate::{exhausted_slots, hindrance};
+use orch_core::tasks::schedule;
+use orch_core::tasks::task_state::TaskState;
 use orch_core::usage::{Demand, Usage};
 use orchd_cluster::manager::now;
 use serde_json::Value;
@@ -27,9 +27,10 @@ use crate::convert::scalar::rfc3339;
 use crate::convert::usage::{next_task, open_nodes};
 use crate::convert::{https, node_loss};
 use crate::error::ApiError;
-use crate::handlers::net::ejections;
-use crate::handlers::problems::{self, Target};
-use crate::handlers::{services, sleep};
+use crate::handlers::monitoring::problems::{self, Target};
+use crate::handlers::networking::net::ejections;
+use crate::handlers::projects::sleep;
+use crate::handlers::workloads::services;
 use crate::wire::extract::{JsonBody, Params};
 use crate::wire::version::ClientVersion;
 
@@ -78,7 +79,7 @@ pub async fn why(
 
 fn lost_volumes(state: &Store, service: &Service) -> Vec<String> {
     let lost = state.volumes_of(&service.id).filter_map(|volume| {
-        let reason = orch_core::volume_binding::unavailability(state, volume)?;
+        let reason = orch_core::volumes::volume_binding::unavailability(state, volume)?;
         Some(format!("volume {}: {reason}", volume.name))
     });
     lost.collect()
@@ -201,7 +202,7 @@ pub async fn plan(
             Plan::Update(id, Box::new(spec))
         }
         (None, None, None) if !body["Rebalance"].is_null() => Plan::Rebalance(
-            crate::handlers::rebalance::services(&state, &body["Rebalance"])?,
+            crate::handlers::workloads::rebalance::services(&state, &body["Rebalance"])?,
         ),
         _ => {
             return Err(ApiError::bad_request(

@@ -3,11 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch;
+use orch_core::base::ids::{ServiceId, TaskId};
 use orch_core::control::{Command, find_service, task_name};
-use orch_core::ids::{ServiceId, TaskId};
 use orch_core::objects::Service;
-use orch_core::orchestrate::rebalance::why_fixed;
 use orch_core::store::State as Store;
+use orch_core::tasks::orchestrate::rebalance::why_fixed;
 use serde_json::Value;
 
 use crate::access::caller::Caller;

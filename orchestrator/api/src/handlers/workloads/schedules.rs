@@ -5,8 +5,8 @@ use axum::extract::State;
 use orch_api_types::orch;
 use orch_core::control::{Command, find_service, login_warning, schedule_fault, schedule_warning};
 use orch_core::objects::{Hindrance, Service};
-use orch_core::orchestrate::cron::next_run;
 use orch_core::store::State as Store;
+use orch_core::tasks::orchestrate::cron::next_run;
 use orchd_cluster::manager::now;
 use serde_json::{Value, json};
 

@@ -8,25 +8,26 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
+use orch_core::base::ids::NetworkId;
 use orch_core::control::{self, Command, find_network, find_service};
-use orch_core::health::{is_on_lost_node, latest_error, without_undone};
-use orch_core::ids::NetworkId;
+use orch_core::monitoring::health::{is_on_lost_node, latest_error, without_undone};
 use orch_core::objects::service::ServiceMode;
 use orch_core::objects::{JobRun, Service, ServiceSpec, Task};
-use orch_core::orchestrate::hindrance;
 use orch_core::store::State as Store;
-use orch_core::task_state::TaskState;
-use orch_stack::Names;
+use orch_core::tasks::orchestrate::hindrance;
+use orch_core::tasks::task_state::TaskState;
+use orch_project::Names;
 use orchd_node::templates;
 use serde_json::{Value, json};
 
 use crate::access::caller::Caller;
 use crate::context::Api;
-use crate::convert::{endpoint, history, ignored, mount, network, registry, service, task_spec};
+use crate::convert::services::{endpoint, ignored, mount, registry, service, task_spec};
+use crate::convert::{history, network};
 use crate::error::ApiError;
-use crate::handlers::images;
-use crate::handlers::images::Posted;
-use crate::handlers::net::ejections::check_canary;
+use crate::handlers::networking::net::ejections::check_canary;
+use crate::handlers::workloads::images;
+use crate::handlers::workloads::images::Posted;
 use crate::server::turns::Turns;
 use crate::wire::encoded::{Encoded, with_field};
 use crate::wire::extract::{JsonBody, Params, Path};
@@ -224,7 +225,7 @@ pub async fn start(State(api): State<Api>, caller: Caller, Path(id): Path) -> Re
 }
 
 /// Resolves the image of a posted spec. Returns all warnings about the spec.
-pub(super) async fn resolve(
+pub(crate) async fn resolve(
     api: &Api,
     caller: &Caller,
     posted: &Posted<'_>,
@@ -392,7 +393,7 @@ fn status(state: &Store, service: &Service) -> Value {
     if !switches.is_empty() {
         status["VolumeSwitches"] = json!(switches);
     }
-    if let Some(schedule) = crate::handlers::schedules::status(state, service) {
+    if let Some(schedule) = crate::handlers::workloads::schedules::status(state, service) {
         status["Schedule"] = schedule;
     }
     status
@@ -401,8 +402,8 @@ fn status(state: &Store, service: &Service) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orch_core::task_state::DesiredState;
-    use orch_core::time::Timestamp;
+    use orch_core::base::time::Timestamp;
+    use orch_core::tasks::task_state::DesiredState;
     use orchd_cluster::fixtures;
 
     fn filtered(state: &Store, filters: &str, with_status: bool) -> Result<Value, ApiError> {

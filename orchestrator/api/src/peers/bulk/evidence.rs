@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::Method;
-use orch_core::agent::deletion::Evidence;
-use orch_core::ids::{CopyId, NodeId};
-use orch_core::objects::disk::{DiskCopy, DiskState};
+use orch_core::base::ids::NodeId;
+use orch_core::objects::disk::DiskCopy;
+use orch_core::tasks::agent::deletion::Evidence;
 use orchd_cluster::rpc::control::Control;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -21,9 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// The part of a node's response that matters here.
 #[derive(Debug, Deserialize)]
 struct Found {
-    id: String,
-    path: String,
-    /// A node of 0.4.0 does not send it.
+    /// `None` for data without a marker.
     copy: Option<DiskCopy>,
 }
 
@@ -41,30 +39,13 @@ pub(super) async fn gather(manager: &Control, name: &str) -> Evidence {
         let asking = call::json_within::<Vec<Found>>(manager, &node.id, Method::GET, path, TIMEOUT);
         (&node.id, asking.await)
     });
-    let current = record.and_then(|record| record.current.as_ref());
+    let owner = record.and_then(|record| record.owner());
     let mut evidence = Evidence::default();
     for (node, response) in join_all(responses).await {
         let Ok(found) = response else { continue };
-        let own = current.filter(|copy| copy.place.node == *node);
-        evidence.has_owner_responded |= own.is_some();
-        let copies = found.into_iter();
-        let copies = copies.filter_map(|found| into_copy(found, own.map(|copy| &copy.id)));
+        evidence.has_owner_responded |= owner == Some(node);
+        let copies = found.into_iter().filter_map(|found| found.copy);
         evidence.copies.extend(copies);
     }
     evidence
-}
-
-/// A node of 0.4.0 only shows that the `current` copy is in its engine's volume.
-fn into_copy(found: Found, current: Option<&CopyId>) -> Option<DiskCopy> {
-    found.copy.or_else(|| {
-        let id = current.filter(|id| id.as_str() == found.id && !found.path.contains(&found.id))?;
-        Some(DiskCopy {
-            id: id.clone(),
-            state: DiskState::Active,
-            is_in_place: true,
-            is_empty: false,
-            lineage: None,
-            as_of: None,
-        })
-    })
 }

@@ -7,7 +7,7 @@ use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{Request, StatusCode};
 use hyper::upgrade::{self, Upgraded};
 use hyper_util::rt::TokioIo;
-use orch_core::ids::{CopyId, NodeId};
+use orch_core::base::ids::{CopyId, NodeId};
 use orchd_cluster::rpc::control::Control;
 use orchd_node::volumes::{OPERATIONS_PATH, UPGRADE_PROTOCOL};
 use tokio::io::copy_bidirectional_with_sizes;

@@ -4,11 +4,11 @@ use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use orch_api_types::orch;
+use orch_core::base::ids::TaskId;
 use orch_core::control::{
     ControlError, TaskContainer, choose_container, find_container, task_name,
 };
-use orch_core::ids::TaskId;
-use orch_stack::labels::PROJECT;
+use orch_project::labels::PROJECT;
 use orchd_daemon::{Member, Membership};
 use orchd_node::engine::labels;
 use orchd_node::host;

@@ -22,6 +22,7 @@ use crate::engine::proxy;
 use crate::engine::upstream::DESCRIPTION_LIMIT;
 use crate::error::ApiError;
 use crate::handlers::containers;
+use crate::peers::logs::TASK_LOG;
 use crate::server::client::Client;
 use crate::server::connections::{Limits, Places};
 use crate::wire::version::set_path;
@@ -72,13 +73,15 @@ pub async fn answer(
     mut request: Request<Body>,
 ) -> Result<Response, ApiError> {
     let host = orchd_node::host::name();
-    if api.daemon.options().no_remote_exec {
+    let asked = Asked::parse(request.method(), request.uri().path());
+    let is_task_log = request.headers_mut().remove(TASK_LOG).is_some()
+        && asked.as_ref().is_some_and(|it| it.action == Action::Logs);
+    if api.daemon.options().no_remote_exec && !is_task_log {
         return Err(ApiError::forbidden(format!(
             "node {host} does not allow remote access to its containers (--no-remote-exec). Run \
              the command on that node"
         )));
     }
-    let asked = Asked::parse(request.method(), request.uri().path());
     let asked = asked.filter(|asked| is_id(&asked.container));
     let asked = asked.ok_or_else(|| {
         let (method, path) = (request.method(), request.uri().path());
@@ -93,7 +96,9 @@ pub async fn answer(
             .into_owned()
     });
     let client = client.unwrap_or_default();
-    audit::log(&asked, &request, &body, Parties { client, task, host });
+    if !is_task_log {
+        audit::log(&asked, &request, &body, Parties { client, task, host });
+    }
     let path = match asked.action == Action::InspectImage {
         true => format!("/images/{image}/json"),
         false => asked.path_for_engine(&asked.container),

@@ -5,7 +5,7 @@ use axum::extract::Path;
 use axum::routing::get;
 use axum::{Json, Router};
 use http::{Request, StatusCode};
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::node::Role;
 use orchd_daemon::{Daemon, Member, Membership};
 use orchd_node::engine::labels;
@@ -14,6 +14,7 @@ use tokio::net::UnixListener;
 use tower::ServiceExt as _;
 
 use crate::context::Api;
+use crate::peers::logs::TASK_LOG;
 
 const NODE: u128 = 7;
 
@@ -43,6 +44,10 @@ fn engine() -> Router {
 }
 
 async fn status(no_remote_exec: bool, method: &str, path: &str) -> StatusCode {
+    status_of(no_remote_exec, Request::builder().method(method).uri(path)).await
+}
+
+async fn status_of(no_remote_exec: bool, request: http::request::Builder) -> StatusCode {
     let folder = tempfile::tempdir().unwrap();
     let mut options = crate::tests::options(folder.path());
     options.no_remote_exec = no_remote_exec;
@@ -60,7 +65,6 @@ async fn status(no_remote_exec: bool, method: &str, path: &str) -> StatusCode {
         credentials: None,
     };
     let api = Api::new(Daemon::fixed(options, Membership::Member(Box::new(member))));
-    let request = Request::builder().method(method).uri(path);
     let request = request.header("host", "d").body(Body::empty()).unwrap();
     let Ok(answer) = crate::routes::node::router(api).oneshot(request).await;
     answer.status()
@@ -82,5 +86,19 @@ async fn host_passes_on_only_listed_requests_about_its_own_tasks() {
     ] {
         assert_eq!(status(false, method, &path).await, wanted, "{path}");
         assert_eq!(status(true, method, &path).await, 403, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn host_without_remote_access_gives_only_its_tasks_logs_for_service_logs() {
+    let logs = format!("/containers/{}/logs", id('a'));
+    assert_eq!(status(true, "GET", &logs).await, 403);
+    for (path, wanted) in [
+        (logs, 202),
+        (format!("/containers/{}/logs", id('b')), 404),
+        (format!("/containers/{}/top", id('a')), 403),
+    ] {
+        let request = Request::get(&path).header(TASK_LOG, "1");
+        assert_eq!(status_of(true, request).await, wanted, "{path}");
     }
 }

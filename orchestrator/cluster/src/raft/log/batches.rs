@@ -5,15 +5,12 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-use orch_core::consensus::Batch;
+use orch_core::cluster::consensus::Batch;
 use redb::{Durability, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::journal::{self, Journal};
-use super::{
-    COMPACTED, ENTRIES, HARD_STATE, JOURNALED_MEMBER, Log, MEMBER, META, SNAPSHOTS, entry_context,
-    has_meta, meta,
-};
+use super::{COMPACTED, ENTRIES, HARD_STATE, Log, META, SNAPSHOTS, entry_context, has_meta, meta};
 use crate::raft::LogFileError;
 use crate::raft::record::{EntryRecord, HardStateRecord, Position, SnapshotRecord, decode, encode};
 
@@ -72,17 +69,16 @@ impl Log {
     pub fn persist(&self, batch: &Batch) -> Result<(), LogFileError> {
         self.commit(batch, Durability::Immediate)?;
         self.journal().rewind();
-        Ok(())
+        self.flush()
     }
 
-    /// Makes a batch durable, usually by writing one block. After a crash, releases before 0.6
-    /// cannot open the log.
+    /// Makes a batch durable, usually by writing one block.
     pub fn persist_with_journal(&self, batch: &Batch) -> Result<(), LogFileError> {
         let base = self.base()?;
         if let Some(record) = base.record_of(batch) {
-            self.rename_record(MEMBER, JOURNALED_MEMBER)?;
             let sealed = self.seal(&base.context(), &encode(&record)?)?;
-            if self.journal().append(&sealed)? {
+            // The records in the journal are needed until the database has synced them.
+            if self.backlog.flush()? && self.journal().append(&sealed)? {
                 return self.commit(batch, Durability::None);
             }
         }
@@ -101,18 +97,13 @@ impl Log {
             }
         }
         if has_replayed {
-            self.persist(&Batch::default())?;
+            self.commit(&Batch::default(), Durability::Immediate)?;
         }
         Ok(())
     }
 
-    /// Syncs the database, which every release can then open.
-    pub(super) fn end_journaling(&self) -> Result<(), LogFileError> {
-        self.rename_record(JOURNALED_MEMBER, MEMBER)
-    }
-
     /// Renames a record of [`META`] durably, if it exists.
-    fn rename_record(&self, from: &str, to: &str) -> Result<(), LogFileError> {
+    pub(super) fn rename_record(&self, from: &str, to: &str) -> Result<(), LogFileError> {
         if !self.read(|tx| has_meta(tx, from))? {
             return Ok(());
         }

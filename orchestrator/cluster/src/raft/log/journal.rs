@@ -11,6 +11,7 @@ use std::path::Path;
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 
+use super::backlog::had_room;
 use crate::raft::LogFileError;
 
 const FILE: &str = "journal";
@@ -32,6 +33,8 @@ impl Journal {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let file = options.mode(0o600).open(dir.join(FILE)).map_err(failed)?;
+        // An earlier process may have ended between a write and its sync.
+        file.sync_data().map_err(failed)?;
         orchd_trust::durable::sync_dir(dir).map_err(failed)?;
         Self::on(FileBackend::new(file)?).map_err(failed)
     }
@@ -56,7 +59,9 @@ impl Journal {
         let mut blocks = [&length.to_be_bytes(), record].concat();
         // The kernel would have to read a block that is written only in part.
         blocks.resize(size, 0);
-        self.file.write(self.end as u64, &blocks)?;
+        if !had_room(self.file.write(self.end as u64, &blocks))? {
+            return Ok(false);
+        }
         self.file.sync_data()?;
         self.end += size;
         Ok(true)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use orch_core::consensus::{Batch, HardState, Member, Settings};
+use orch_core::cluster::consensus::{Batch, HardState, Member, Settings};
 use orch_core::store::Entropy;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -30,6 +30,8 @@ struct Content {
     unsynced: Vec<(usize, Vec<u8>)>,
     /// Operations until the power fails. After that, all of them fail.
     left: Option<u64>,
+    /// Whether every write fails, as on a full file system that copies on write.
+    is_full: bool,
     syncs: usize,
     synced_bytes: usize,
 }
@@ -106,6 +108,9 @@ impl StorageBackend for Disk {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut content = self.powered()?;
+        if content.is_full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let start = offset as usize;
         content.seen[start..start + data.len()].copy_from_slice(data);
         content.unsynced.push((start, data.to_vec()));
@@ -183,14 +188,14 @@ impl Held {
 
 /// The two files of a log.
 #[derive(Default)]
-struct Files {
+pub(super) struct Files {
     database: Disk,
     journal: Disk,
 }
 
 impl Files {
     /// With a new log.
-    fn found(seal: &Seal) -> (Self, Log) {
+    pub fn found(seal: &Seal) -> (Self, Log) {
         let files = Self::default();
         let log = files.open(seal);
         let state = record::encode(&orch_core::store::State::default()).unwrap();
@@ -199,16 +204,18 @@ impl Files {
         (files, log)
     }
 
-    fn open(&self, seal: &Seal) -> Log {
-        let database = builder().create_with_backend(self.database.clone());
-        let journal = Journal::on(self.journal.clone());
-        let log = Log::new(database.unwrap(), journal.unwrap(), seal);
-        log.replay_journal().unwrap();
-        log
+    pub fn set_full(&self, is_full: bool) {
+        self.database.content().is_full = is_full;
+        self.journal.content().is_full = is_full;
+    }
+
+    pub fn open(&self, seal: &Seal) -> Log {
+        let journal = Journal::on(self.journal.clone()).unwrap();
+        Log::on(self.database.clone(), journal, seal).unwrap()
     }
 
     /// Cuts the power, so that closing a log writes nothing. Returns the files after it is back.
-    fn restart(&self, dice: &mut StdRng) -> Self {
+    pub fn restart(&self, dice: &mut StdRng) -> Self {
         let [database, journal] = [&self.database, &self.journal].map(|file| {
             file.content().left = Some(0);
             file.restart(dice)
@@ -362,29 +369,4 @@ fn closed_log_is_complete_without_its_journal_and_can_shrink_before() {
     files.journal = Disk::default();
     let files = files.restart(&mut StdRng::seed_from_u64(1));
     assert!(Held::of(&files.open(&seal)) == held);
-}
-
-#[test]
-fn earlier_releases_cannot_open_a_log_whose_journal_may_be_ahead() {
-    let dir = tempfile::tempdir().unwrap();
-    let seal = orchd_trust::fixtures::seal(dir.path());
-    let mut dice = StdRng::seed_from_u64(1);
-    // All of them read this record before they start Raft.
-    let opens_for_them = |files: &Files| {
-        let database = builder().create_with_backend(files.database.clone());
-        let database = database.unwrap();
-        meta::<u64>(&database.begin_read().unwrap(), MEMBER).is_ok()
-    };
-    let (files, log) = Files::found(&seal);
-    let mut held = Held::of(&log);
-    for _ in 0..10 {
-        let batch = held.next_batch(&mut dice);
-        log.persist_with_journal(&batch).unwrap();
-        held = held.with(&batch);
-    }
-    drop(log.clone());
-    let files = files.restart(&mut dice);
-    assert!(!opens_for_them(&files));
-    assert!(Held::of(&files.open(&seal)) == held);
-    assert!(opens_for_them(&files), "the log was closed");
 }

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use orch_core::ids::FileId;
+use orch_core::base::ids::FileId;
 use orch_core::objects::file::{Content, FileKind, FileSpec};
 use orch_core::objects::{Meta, StoredFile};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use orch_core::consensus::{Input, Message, MessageType};
+use orch_core::cluster::consensus::{Input, Message, MessageType};
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! Checks who a node is before it gets a session.
 
-use orch_core::dispatch::{Claimant, Verdict};
-use orch_core::fitness;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::{Claimant, Verdict};
+use orch_core::cluster::fitness;
 use orch_core::objects::node::NodeDescription;
 use orch_proto::SessionRequest;
 use orchd_link::wire;

@@ -1,8 +1,8 @@
 //! The response to a node's report of its artifacts.
 
-use orch_core::artifacts;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::artifact::Inventory;
+use orch_core::tasks::artifacts;
 use orch_proto::ReportArtifactsResponse;
 use orchd_link::wire;
 use tonic::Status;

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::{Claimant, SessionSender};
 use orch_core::control;
-use orch_core::dispatch::{Claimant, SessionSender};
-use orch_core::ids::NodeId;
 use orch_proto::{SessionMessage, SessionRequest};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -31,9 +31,7 @@ impl Dispatcher {
         let description = self.description(&node, &request)?;
         // Before the session counts as opened: a node that is refused each time must not seem
         // alive.
-        let (state, host) = (self.manager.state(), &description.hostname);
-        control::check_session_level(&state, host, description.level)
-            .map_err(|error| write_refused(error.into()))?;
+        control::check_session(&description).map_err(|error| write_refused(error.into()))?;
         let claimant = Claimant {
             host: description.host.clone(),
             address,

@@ -1,7 +1,7 @@
 //! Raft's messages on their way to another manager, and what raft learns if they do not arrive.
 
 use futures_util::FutureExt as _;
-use orch_core::consensus::{Entry, Input, Message, MessageType};
+use orch_core::cluster::consensus::{Entry, Input, Message, MessageType};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;

@@ -1,6 +1,6 @@
 //! Hosts with a copy of another one's state folder.
 
-use orch_core::dispatch::Claimant;
+use orch_core::cluster::dispatch::Claimant;
 use orch_core::objects::node::HostIdentity;
 
 use super::sessions::link_config;

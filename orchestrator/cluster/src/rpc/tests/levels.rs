@@ -1,13 +1,11 @@
 //! Nodes with an older orchd.
 
-use orch_core::objects::encryption::EncryptedOption;
-use orch_core::objects::{Level, NetworkSpec};
+use orch_core::objects::Level;
 use orch_proto::{HeartbeatRequest, SessionRequest};
 use orchd_link::client::dispatcher;
 use orchd_link::wire;
 
 use super::*;
-use crate::fixtures;
 
 fn request(level: Level) -> SessionRequest {
     let description = NodeDescription {
@@ -19,14 +17,13 @@ fn request(level: Level) -> SessionRequest {
         description: wire::encode(&description).unwrap(),
         address: "127.0.0.2".to_owned(),
         manager_address: String::new(),
-        takes_differences: true,
         partial_description: Vec::new(),
         summary: Vec::new(),
     }
 }
 
 #[tokio::test]
-async fn node_that_cannot_encrypt_is_refused_before_its_session_counts_as_opened() {
+async fn node_that_is_too_old_is_refused_before_its_session_counts_as_opened() {
     let server = Server::start(TABLE).await;
     let config = tls::client(&member(&server.root, WORKER, Role::Worker)).unwrap();
     let connected = connection::connect(&server.address.to_string(), config).await;
@@ -34,16 +31,9 @@ async fn node_that_cannot_encrypt_is_refused_before_its_session_counts_as_opened
     let session = client.session(request(Level::CURRENT)).await;
     let mut messages = session.unwrap().into_inner();
     let session_id = messages.message().await.unwrap().unwrap().session_id;
-    let spec = NetworkSpec {
-        encrypted: Some(EncryptedOption(String::new())),
-        ..fixtures::network().spec
-    };
-    let manager = &server.manager.handle;
-    let created = manager.write(|tx| control::create_network(tx, spec));
-    created.await.unwrap();
 
-    let refusal = client.session(request(Level(2))).await.unwrap_err();
-    assert!(refusal.message().contains("in plain text"), "{refusal}");
+    let refusal = client.session(request(Level(5))).await.unwrap_err();
+    assert!(refusal.message().contains("too old"), "{refusal}");
     // A session that counts as opened would have ended the earlier one.
     let beat = client.heartbeat(HeartbeatRequest { session_id }).await;
     beat.unwrap();

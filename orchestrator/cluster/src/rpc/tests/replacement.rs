@@ -78,17 +78,6 @@ async fn worker_with_an_expired_certificate_gets_a_new_one() {
 }
 
 #[tokio::test]
-async fn manager_with_an_older_orchd_does_not_prevent_the_replacement_of_a_certificate() {
-    let server = Server::start(TABLE).await;
-    let manager = lasting(member(&server.root, MANAGER, Role::Manager));
-    let older = Server::start_with(&[], server.root.clone(), manager).await;
-    let worker = expired(&server.root, WORKER, Role::Worker);
-    let managers = [older.address, server.address];
-    let new = orchd_link::replacement::request(&worker, &managers).await;
-    assert_eq!(new.unwrap().identity(), worker.identity());
-}
-
-#[tokio::test]
 async fn expired_certificate_is_not_replaced_for_a_removed_node_or_an_older_key() {
     let server = Server::start(TABLE).await;
     let removed = expired(&server.root, 999, Role::Worker);

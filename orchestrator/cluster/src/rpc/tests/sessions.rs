@@ -2,7 +2,7 @@
 
 use std::io;
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::service::{PortConfig, PublishMode};
 use orch_core::store::Tx;

@@ -14,14 +14,14 @@ pub(crate) use new_volumes::note_new_volumes;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::artifacts;
-use crate::ids::BackupId;
+use crate::base::ids::BackupId;
+use crate::base::time::Timestamp;
 use crate::objects::artifact::Digest;
 use crate::objects::backup_schedule::{Attempt, BackupSettings, Outcome, Purpose, SavedCluster};
 use crate::objects::timetable::Timetable;
 use crate::objects::{BackupSchedule, Repository};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
+use crate::tasks::artifacts;
 
 /// A backup is late this long after its time, or at the next time if that is earlier.
 const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::record;
+use crate::base::time::Timestamp;
 use crate::objects::backup_schedule::ExtraBackup;
-use crate::objects::{BackupSchedule, Level, Task, Volume};
+use crate::objects::{BackupSchedule, Task, Volume};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
 
 /// The least time between two extra backups.
 const INTERVAL: Duration = Duration::from_hours(1);
@@ -17,8 +17,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(15);
 /// How many such periods a backup waits at most. A service may never come up.
 const MAX_DELAYS: u32 = 20;
 
-/// Plans a backup if a volume has got its first node or its first user since `before`. An older
-/// leader would let that backup displace scheduled ones.
+/// Plans a backup if a volume has got its first node or its first user since `before`.
 pub(crate) fn note_new_volumes(tx: &mut Tx<'_>, before: &State) {
     let Some(known) = record(tx).filter(|known| known.extra.is_none()) else {
         return;
@@ -27,7 +26,7 @@ pub(crate) fn note_new_volumes(tx: &mut Tx<'_>, before: &State) {
     let has_new_volume = tx
         .changed_volumes(before)
         .any(|change| change.new.is_some_and(is_used) && !change.old.is_some_and(is_used));
-    if has_new_volume && tx.level() >= Level::SIXTH {
+    if has_new_volume {
         let (mut record, now) = (known.clone(), tx.now());
         let limit = record
             .last_extra_at

@@ -1,16 +1,17 @@
 //! Tags, chooses and expires the snapshots of a repository, which several clusters may share.
 //!
-//! A *series* is what one writer saves under one schedule. Snapshots of 0.5.0 name their series but
-//! no writer, and 0.5.0 ignores the tags that it does not know.
+//! A *series* is what one writer saves under one schedule. Repositories cannot be rewritten, and
+//! snapshots of 0.5.0 name their series but no writer and no sequence number. Neither can be
+//! derived, so both are optional.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::ClusterId;
+use crate::base::ids::ClusterId;
+use crate::base::time::Timestamp;
 use crate::objects::backup_schedule::Purpose;
 use crate::objects::writer::Writer;
-use crate::snapshots::{Listed, Rules, host, kept_in_order, recent_by_command};
 use crate::store::continues;
-use crate::time::Timestamp;
+use crate::volumes::snapshots::{Listed, Rules, host, kept_in_order, recent_by_command};
 
 /// The tag of all snapshots with a cluster's state.
 pub const TAG: &str = "swarm";
@@ -40,11 +41,11 @@ pub struct Snapshot {
     pub manager: String,
     /// Whether it has all images and files.
     pub is_complete: bool,
-    /// The ID of its [`Writer`]. `None` for 0.5.0.
+    /// The ID of its [`Writer`], if it records that.
     pub writer: Option<ClusterId>,
     /// The writer from whose state that one was restored.
     pub predecessor: Option<ClusterId>,
-    /// The store version of its state. `None` for 0.5.0.
+    /// The store version of its state, if it records that.
     pub sequence: Option<u64>,
     /// Why it was taken.
     pub purpose: Purpose,
@@ -110,7 +111,7 @@ impl Snapshot {
             (Some(old), Some(new)) => {
                 self.writer == earlier.writer && old < new && continues(old, new)
             }
-            // During an upgrade, a leader of 0.5.0 may also come after a newer one.
+            // A snapshot without a number may also have been made after one with a number.
             (None, Some(_)) => self.shares_series(earlier) && earlier.taken_at <= self.taken_at,
             (_, None) => false,
         }
@@ -170,7 +171,7 @@ pub fn relations(all: &[Snapshot], writer: &Writer, series: Timestamp) -> Vec<Re
         (snapshot.series != series && is_later && snapshot.taken_at > fork.at).then_some(generation)
     }));
     let relation = |snapshot: &Snapshot| {
-        // 0.5.0 begins a series with each restore, but no writer.
+        // Without a writer, only a later series shows that the cluster was restored.
         let is_descendant = snapshot.writer.is_none() && snapshot.series > series;
         let has_ended = generation(snapshot).is_some_and(|number| !continued.contains(&number));
         if snapshot.cluster != cluster {

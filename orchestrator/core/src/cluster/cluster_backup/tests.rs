@@ -5,17 +5,17 @@ mod writers;
 
 use super::snapshots::{NoChoice, Snapshot, choose, expired, last_complete};
 use super::*;
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::assignment;
 use crate::control::{
     self, Actor, BackupCommand, Command, ControlError, Origin, Successor, Upload,
 };
-use crate::dispatch::assignment;
-use crate::fixture::{Bench, service_spec, underlay, with_labels};
 use crate::objects::artifact::Blob;
 use crate::objects::node::NodeDescription;
 use crate::objects::options::volumes::REPOSITORY;
 use crate::objects::token::{Role, STACK};
 use crate::objects::{Content, FileKind, FileSpec, Level};
+use crate::testing::fixture::{Bench, service_spec, underlay, with_labels};
 
 const PASSWORD: &str = "root-on-every-node";
 const HOUR: u64 = 3600;
@@ -75,7 +75,7 @@ fn end(bench: &mut Bench, error: Option<&str>) {
 }
 
 fn scheduled() -> Bench {
-    let mut bench = Bench::with_nodes(2).upgraded();
+    let mut bench = Bench::with_nodes(2);
     run(&mut bench, set("/srv/swarm")).unwrap();
     end(&mut bench, None);
     bench
@@ -157,8 +157,7 @@ fn settings_take_effect_only_with_a_backup_and_only_a_new_repository_may_be_crea
 }
 
 #[test]
-fn schedule_needs_an_admin_and_level_5_and_is_sent_to_no_node() {
-    assert!(run(&mut Bench::with_nodes(1), set("/srv/swarm")).is_err());
+fn schedule_needs_an_admin_and_is_sent_to_no_node() {
     let mut bench = scheduled();
     assert!(run_as(&mut bench, Role::Operator, set("/srv/other")).is_err());
     run(&mut bench, Command::Backup(BackupCommand::Run)).unwrap();
@@ -186,7 +185,7 @@ fn repository_or_password_of_a_secret_is_refused_in_both_orders() {
     ] {
         let commands = [set(OWN), secret(file(location, password))];
         for (first, second) in [(0, 1), (1, 0)] {
-            let mut bench = Bench::with_nodes(1).upgraded();
+            let mut bench = Bench::with_nodes(1);
             run(&mut bench, commands[first].clone()).unwrap();
             let refusal = run(&mut bench, commands[second].clone()).err();
             assert_eq!(refusal.is_some(), shared.is_some(), "{location}");
@@ -236,7 +235,7 @@ fn messages_lose_the_settings() {
 
 #[test]
 fn restored_cluster_holds_its_blobs_and_continues_the_schedule_in_a_new_series() {
-    let mut bench = Bench::with_nodes(2).upgraded();
+    let mut bench = Bench::with_nodes(2);
     for byte in [1, 2] {
         let digest = Digest([byte; 32]);
         let upload = Upload {
@@ -351,13 +350,15 @@ fn retention_spares_other_clusters_other_series_and_what_an_incomplete_snapshot_
         snapshot("b", 5, 3),
         snapshot("b", 5, 4),
     ];
-    let listed = saved.clone().map(|snapshot| crate::snapshots::Listed {
-        tags: snapshot.tags(),
-        id: snapshot.id,
-        time: snapshot.taken_at,
-        host: snapshot.cluster,
-        size: None,
-    });
+    let listed = saved
+        .clone()
+        .map(|snapshot| crate::volumes::snapshots::Listed {
+            tags: snapshot.tags(),
+            id: snapshot.id,
+            time: snapshot.taken_at,
+            host: snapshot.cluster,
+            size: None,
+        });
     let (all, rules) = (Snapshot::all(&listed), [("last".to_owned(), 1)].into());
     assert_eq!(all, saved);
     assert_eq!(expired(&all, &all[2], &rules), ["a0", "a1"]);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft::eraftpb::{ConfChange, ConfChangeType};
 
 use super::{ELECTION_TICK, HEARTBEAT_TICK};
-use crate::planted::{self, Fault};
+use crate::base::planted::{self, Fault};
 
 /// Election time-outs without a message after which a member counts as inactive.
 const SILENT_ELECTIONS: u64 = 3;

@@ -14,7 +14,7 @@ use super::group::{Group, LastContact};
 use super::slow_disk::SlowDisk;
 use super::store::{Adapter, Batch, EntryId, LogStore};
 use super::{ConsensusError, ELECTION_TICK, HEARTBEAT_TICK};
-use crate::planted::{self, Fault};
+use crate::base::planted::{self, Fault};
 use crate::store::Entropy;
 
 /// Ticks without a message of the leader after which a heartbeat was lost or not sent.

@@ -2,10 +2,11 @@
 
 use std::cell::Cell;
 
-use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, StorageError};
 
-use crate::planted::{self, Fault};
+use super::group::Group;
+use crate::base::planted::{self, Fault};
 
 /// What a member finds on its disk when it starts.
 #[derive(Debug, Clone, Default)]
@@ -31,6 +32,17 @@ impl Batch {
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.snapshot.is_none() && self.entries.is_empty() && self.hard_state.is_none()
+    }
+
+    /// Whether a member of `group` may continue before this is durable, as long as it sends no
+    /// message. So a sole member can lead on a full disk: its vote and the empty entry that begins
+    /// its term change no state, and it makes them again after a crash.
+    pub fn can_wait(&self, group: &Group) -> bool {
+        let is_sole = group.voters.len() == 1 && group.learners.is_empty();
+        let is_blank = |entry: &Entry| {
+            entry.get_entry_type() == EntryType::EntryNormal && entry.data.is_empty()
+        };
+        self.snapshot.is_none() && self.entries.iter().all(|entry| is_sole && is_blank(entry))
     }
 }
 

@@ -8,12 +8,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::probes::{awaited_ports, primary_check};
-use crate::artifacts;
-use crate::difference::{Differ, Listed, Whole, differences};
-use crate::http::proxy::ProxyConfig;
-use crate::ids::{CopyId, FileId, NetworkId, NodeId, TaskId};
-use crate::lease::{Fence, Fences, Renewal};
-use crate::network::{self, DesiredNetwork, Frontend, Pool, Protocol};
+use crate::base::difference::{Differ, Listed, Whole, differences};
+use crate::base::ids::{CopyId, FileId, NetworkId, NodeId, TaskId};
+use crate::cluster::trust::{self, Trust};
+use crate::networking::http::proxy::ProxyConfig;
+use crate::networking::network::{self, DesiredNetwork, Frontend, Pool, Protocol};
 use crate::objects::artifact::{AssignedArtifact, Digest};
 use crate::objects::node::Role;
 use crate::objects::options::primary::PrimaryCheck;
@@ -23,8 +22,9 @@ use crate::objects::{
     Task, Volume,
 };
 use crate::store::State;
-use crate::task_state::TaskState;
-use crate::trust::{self, Trust};
+use crate::tasks::artifacts;
+use crate::tasks::task_state::TaskState;
+use crate::volumes::lease::{Fence, Fences, Renewal};
 
 /// Everything that one node must know and do.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub struct Assignment {
     /// The primary checks of the tasks that have not ended.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub primary_checks: BTreeMap<TaskId, PrimaryCheck>,
-    /// The routed ports on which tasks must listen before they count as running. Level 6.
+    /// The routed ports on which tasks must listen before they count as running.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub awaited_ports: BTreeMap<TaskId, BTreeSet<u16>>,
     /// The pushed images and files that the node holds, or that its tasks still need.
@@ -70,7 +70,7 @@ pub struct Assignment {
     /// The operations of which the node is the source or the worker.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<CopyId, Arc<Operation>>,
-    /// The cluster's feature level, from level 6 on.
+    /// The cluster's level. Only nodes with 0.6.0 read it, to hold the volumes of sleeping stacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
     /// The routes and keys of the HTTP proxy, if the node has a task of it.
@@ -84,8 +84,7 @@ pub struct Assignment {
     /// The node's id in the raft group, as the managers know it.
     #[serde(default)]
     pub member: Option<u64>,
-    /// The roots that the node must trust; the last one must have issued its certificate. Older
-    /// managers do not send this.
+    /// The roots that the node must trust; the last one must have issued its certificate.
     #[serde(default)]
     pub trust: Option<Trust>,
     /// Where each manager serves node-to-node calls.
@@ -418,7 +417,7 @@ pub(super) fn assemble<'a>(
         artifacts: assigned_artifacts(state, node, &tasks),
         volumes,
         operations,
-        level: Some(state.level()).filter(|level| *level >= Level::SIXTH),
+        level: Some(state.level()),
         credentials: credentials.collect(),
         pull_policies: pull_policies.collect(),
         primary_checks: live()

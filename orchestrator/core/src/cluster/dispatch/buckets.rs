@@ -9,9 +9,9 @@ use std::mem::take;
 use std::sync::Arc;
 
 use super::encode::{Digest, EncodeError, digest, encode};
-use crate::difference::Differ as _;
-use crate::network::packed::{Packed, slot_name};
-use crate::network::{DesiredNetwork, Family, reverse_name};
+use crate::base::difference::Differ as _;
+use crate::networking::network::packed::{Packed, slot_name};
+use crate::networking::network::{DesiredNetwork, Family, reverse_name};
 
 /// More buckets make a node's summary longer, and fewer make each change cost more.
 const BUCKETS: u64 = 2048;

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::objects::node::HostIdentity;
-use crate::time::Timestamp;
 
 /// Time that a node's host has to return before another one takes its place.
 const RETURN: Duration = Duration::from_secs(30);

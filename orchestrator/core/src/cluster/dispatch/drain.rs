@@ -14,16 +14,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Assignment;
-use crate::ids::{NodeId, TaskId};
-use crate::network::{self, Vni};
+use crate::base::ids::{NodeId, TaskId};
+use crate::base::time::Timestamp;
+use crate::networking::network::{self, Vni};
 use crate::objects::Task;
 use crate::objects::node::NodeState;
 use crate::objects::options::endpoint::keeps_traefik_off_tasks;
 use crate::objects::service::EndpointMode;
-use crate::sidecars::draining_task;
 use crate::store::State;
-use crate::task_state::DesiredState;
-use crate::time::Timestamp;
+use crate::tasks::sidecars::draining_task;
+use crate::tasks::task_state::DesiredState;
 
 /// How long a task continues because some nodes have not acknowledged its end.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -168,11 +168,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::base::ids::ServiceId;
+    use crate::cluster::dispatch::assignment;
     use crate::control;
-    use crate::dispatch::assignment;
-    use crate::fixture::{Bench, service_spec};
-    use crate::ids::ServiceId;
     use crate::objects::Labels;
+    use crate::testing::fixture::{Bench, service_spec};
 
     /// A cluster of three nodes whose only task, on one of them, was just scaled away.
     struct Scene {
@@ -272,7 +272,7 @@ mod tests {
         let task = scene.bench.task(&scene.task);
         scene.bench.now = scene.bench.now + PATIENCE / 2;
         let (host, now) = (scene.host.clone(), scene.bench.now);
-        let report = crate::dispatch::TaskReport {
+        let report = crate::cluster::dispatch::TaskReport {
             id: task.id.clone(),
             status: crate::objects::task::TaskStatus {
                 message: "news".to_owned(),

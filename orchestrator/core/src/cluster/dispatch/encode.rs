@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::codec;
+use crate::base::codec;
 
 /// A message cannot be encoded.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -15,10 +15,9 @@ use super::assignment::{Assignment, AssignmentDifference};
 use super::encode::{Digest, EncodeError, encode};
 use super::publication::Publication;
 use super::resume::{Baseline, Summary, own_parts};
-use crate::difference::Differ;
-use crate::ids::NodeId;
-use crate::network::NetworkDifference;
-use crate::network::packed::Packed;
+use crate::base::difference::Differ;
+use crate::base::ids::NodeId;
+use crate::networking::network::packed::Packed;
 
 /// Maximum bytes of a piece.
 const PIECE: usize = 64 << 10;
@@ -54,8 +53,8 @@ struct Head {
     own: Option<AssignmentDifference>,
     /// The number of common differences that follow.
     common: usize,
-    /// Whether they are [`Packed`].
-    #[serde(rename = "packed", default, skip_serializing_if = "std::ops::Not::not")]
+    /// Always set. Only nodes with 0.6.0 read it, to decode these as [`Packed`].
+    #[serde(rename = "packed")]
     is_packed: bool,
     /// If set, the message builds on the node's [`Baseline`] without these parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -121,20 +120,16 @@ pub struct SessionSender {
     /// Whether a task in it is being stopped. The ports that the node keeps for such a task depend
     /// on other services.
     has_leaving: bool,
-    /// Whether the node can read [`Packed`] differences.
-    is_packed: bool,
     /// What the node has, until the first message.
     summary: Option<Summary>,
 }
 
 impl SessionSender {
-    /// For a node that has sent this [summary](Baseline::summary). Without a readable one, as from
-    /// releases up to 0.4, the node gets everything in the format of those releases.
+    /// For a node that has sent this [summary](Baseline::summary). Without a readable one, the
+    /// node gets everything.
     pub fn new(summary: &[u8]) -> Self {
-        let summary = Summary::decode(summary);
         Self {
-            is_packed: summary.is_some(),
-            summary,
+            summary: Summary::decode(summary),
             ..Self::default()
         }
     }
@@ -169,7 +164,6 @@ impl SessionSender {
 
     /// The body of a message that builds on no other one.
     fn first_body(
-        &self,
         summary: Option<Summary>,
         next: &Assignment,
         publication: &Publication,
@@ -181,17 +175,13 @@ impl SessionSender {
             None => Assignment::default(),
         };
         let mut common = Vec::new();
-        if self.is_packed {
-            for bucket in publication.buckets()? {
-                if !obsolete
-                    .as_mut()
-                    .is_some_and(|digests| digests.remove(&bucket.digest))
-                {
-                    common.push(Arc::clone(&bucket.content));
-                }
+        for bucket in publication.buckets()? {
+            if !obsolete
+                .as_mut()
+                .is_some_and(|digests| digests.remove(&bucket.digest))
+            {
+                common.push(Arc::clone(&bucket.content));
             }
-        } else {
-            common.extend(publication.log.all().cloned());
         }
         Ok(Body {
             own: kept.difference(next),
@@ -217,13 +207,10 @@ impl SessionSender {
         } = match since {
             Some(since) => Body {
                 own: next.as_ref().and_then(|next| self.own.difference(next)),
-                common: Vec::from_iter(since.map(|encoded| match self.is_packed {
-                    true => Arc::clone(&encoded.packed),
-                    false => Arc::clone(&encoded.plain),
-                })),
+                common: since.cloned().collect(),
                 obsolete: None,
             },
-            None => self.first_body(summary, next.as_ref().unwrap_or(&self.own), publication)?,
+            None => Self::first_body(summary, next.as_ref().unwrap_or(&self.own), publication)?,
         };
         let is_empty = builds_on > 0 && own.is_none() && common.is_empty();
         let head = Head {
@@ -232,7 +219,7 @@ impl SessionSender {
             version: publication.state().version(),
             own,
             common: common.len(),
-            is_packed: self.is_packed,
+            is_packed: true,
             obsolete,
         };
         let head = (!is_empty).then(|| encode(&head)).transpose()?;
@@ -298,12 +285,8 @@ impl SessionReceiver {
         }
         for _ in 0..head.common {
             let network = Arc::make_mut(&mut self.assignment.network);
-            if head.is_packed {
-                let packed = Packed::deserialize(&mut content).map_err(nonsense)?;
-                packed.apply_to(network);
-            } else {
-                network.apply(NetworkDifference::deserialize(&mut content).map_err(nonsense)?);
-            }
+            let packed = Packed::deserialize(&mut content).map_err(nonsense)?;
+            packed.apply_to(network);
         }
         self.number = head.number;
         self.assignment.version = head.version;

@@ -26,7 +26,7 @@ pub use publication::{Affected, Publication};
 pub use resume::Baseline;
 pub use sessions::{Due, Finding, Sessions, Timeouts};
 
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::task::TaskStatus;
 
 /// A node's report on one of its tasks.

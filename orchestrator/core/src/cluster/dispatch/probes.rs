@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
+use crate::objects::Task;
 use crate::objects::options::primary::PrimaryCheck;
-use crate::objects::{Level, Task};
-use crate::sidecars::shares_network;
 use crate::store::State;
-use crate::task_state::TaskState;
+use crate::tasks::sidecars::shares_network;
+use crate::tasks::task_state::TaskState;
 
 pub(super) fn primary_check(state: &State, task: &Task) -> Option<(TaskId, PrimaryCheck)> {
     let options = state.service(task.service()?)?.spec.options();
@@ -23,7 +23,6 @@ pub(super) fn awaited_ports(state: &State, task: &Task) -> Option<(TaskId, BTree
     let is_awaited = service.spec.is_routed()
         && options.endpoint.primary.is_none()
         && task.status.state < TaskState::Running
-        && state.level() >= Level::SIXTH
         && !shares_network(state, service);
     let mut ports = BTreeSet::from_iter(
         options

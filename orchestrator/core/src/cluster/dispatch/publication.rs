@@ -10,18 +10,19 @@ use super::assignment::{Assignment, Common, assemble, attachable, is_paused, man
 use super::buckets::{self, Bucket};
 use super::drain::InForce;
 use super::encode::{EncodeError, encode};
-use crate::difference::{Differ, Listed};
-use crate::http::{self, proxy::ProxyConfig};
-use crate::ids::NodeId;
-use crate::network::packed::Packed;
-use crate::network::{CommonNetwork, DesiredNetwork, NetworkDifference};
+use crate::base::difference::Listed;
+use crate::base::ids::NodeId;
+use crate::cluster::trust;
+use crate::networking::http::proxy::ProxyConfig;
+use crate::networking::http::{self};
+use crate::networking::network::packed::Packed;
+use crate::networking::network::{CommonNetwork, NetworkDifference};
 use crate::objects::{Artifact, Network, Service, Task};
 use crate::store::State;
-use crate::task_state::TaskState;
-use crate::trust;
+use crate::tasks::task_state::TaskState;
 
-/// Minimum bytes of differences to keep for nodes that are behind.
-const LEAST_KEPT: usize = 64 << 10;
+/// Bytes of differences to keep for nodes that are behind. One that lacks more gets everything.
+const KEPT_BYTES: usize = 128 << 10;
 
 /// What all nodes get, for one version of the state. Copies are cheap.
 #[derive(Debug, Clone, Default)]
@@ -110,7 +111,7 @@ impl Publication {
         let mut network = self.network.clone();
         let difference = network.follow(&self.state, state);
         if let Some(difference) = &difference {
-            self.log.push(difference, network.desired())?;
+            self.log.push(difference)?;
             self.common.network = Arc::clone(network.desired());
             self.buckets = Arc::default();
             self.network_version = state.version();
@@ -234,28 +235,14 @@ fn look_at_services(state: &State, before: &State, effects: &mut Effects) {
     effects.add_nodes_of(changed.flat_map(|service| state.tasks_of(Some(&service.id))));
 }
 
-/// A difference in both wire formats.
-#[derive(Debug, Clone)]
-pub(super) struct Encoded {
-    /// For nodes up to 0.4.
-    pub plain: Arc<[u8]>,
-    pub packed: Arc<[u8]>,
-}
-
-/// The common part of all data planes as a log: its whole content at one point, and the differences
-/// since. Each part is encoded once for all nodes.
+/// The last differences of the common part of all data planes. Each is encoded once for all nodes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Log {
     /// Number of the last difference.
     last: u64,
-    /// The whole content after a difference, with the number of that difference.
-    whole: (u64, Arc<[u8]>),
-    /// The last differences.
-    differences: Vector<Encoded>,
+    differences: Vector<Arc<[u8]>>,
     /// The size of `differences` in bytes.
     bytes: usize,
-    /// The size of the differences after `whole` in bytes.
-    bytes_since_whole: usize,
 }
 
 impl Log {
@@ -265,47 +252,23 @@ impl Log {
     }
 
     /// The differences after the one with this number; `None` if not all of them are kept.
-    pub(super) fn since(&self, number: u64) -> Option<impl Iterator<Item = &Encoded>> {
+    pub(super) fn since(&self, number: u64) -> Option<impl Iterator<Item = &Arc<[u8]>>> {
         let behind = usize::try_from(self.last.checked_sub(number)?).ok()?;
         let known = self.differences.len().checked_sub(behind)?;
         Some((known..self.differences.len()).filter_map(|index| self.differences.get(index)))
     }
 
-    /// The whole content, as plain differences from an empty one.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<[u8]>> {
-        let (number, whole) = &self.whole;
-        let first = (*number > 0).then_some(whole);
-        let later = self.since(*number).into_iter().flatten();
-        first.into_iter().chain(later.map(|encoded| &encoded.plain))
-    }
-
-    /// Adds a difference. No node gets more than about twice the size of the whole content: beyond
-    /// that, the whole content is encoded again, and older differences are dropped.
-    fn push(
-        &mut self,
-        difference: &NetworkDifference,
-        next: &DesiredNetwork,
-    ) -> Result<(), EncodeError> {
-        let plain = encode(difference)?;
-        let packed = encode(&Packed::new(difference.clone()))?;
-        self.last += 1;
-        self.bytes += plain.len();
-        self.bytes_since_whole += plain.len();
-        self.differences.push_back(Encoded { plain, packed });
-        if self.whole.0 == 0 || self.bytes_since_whole > self.limit() {
-            let whole = DesiredNetwork::default().difference(next);
-            self.whole = (self.last, encode(&whole.unwrap_or_default())?);
-            self.bytes_since_whole = 0;
-        }
-        while self.bytes > self.limit()
+    /// Adds a difference. It is kept whatever its size, because no node has it yet.
+    fn push(&mut self, difference: &NetworkDifference) -> Result<(), EncodeError> {
+        let encoded = encode(&Packed::new(difference.clone()))?;
+        while self.bytes > KEPT_BYTES
             && let Some(oldest) = self.differences.pop_front()
         {
-            self.bytes -= oldest.plain.len();
+            self.bytes -= oldest.len();
         }
+        self.last += 1;
+        self.bytes += encoded.len();
+        self.differences.push_back(encoded);
         Ok(())
-    }
-
-    fn limit(&self) -> usize {
-        self.whole.1.len().max(LEAST_KEPT)
     }
 }

@@ -1,7 +1,7 @@
 //! The restores for which a node's retention waits.
 
 use super::assignment::Assignment;
-use crate::ids::{FileId, NodeId};
+use crate::base::ids::{FileId, NodeId};
 use crate::objects::operation::OperationKind;
 use crate::objects::repository::{Location, Repository};
 

@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::ids::NodeId;
-use crate::outage::swarm_failover;
-use crate::time::Timestamp;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
+use crate::cluster::outage::swarm_failover;
 
 /// Heartbeats that a node may miss before it counts as down.
 const MISSED_BEATS: u32 = 3;

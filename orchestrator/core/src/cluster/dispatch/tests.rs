@@ -5,12 +5,12 @@ mod resume;
 use proptest::prelude::*;
 
 use super::*;
+use crate::base::difference::Differ;
+use crate::base::ids::NodeId;
 use crate::control;
-use crate::difference::Differ;
-use crate::fixture::{Bench, service_spec};
-use crate::happenings::{bench, happen, happening};
-use crate::ids::NodeId;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::{Bench, service_spec};
+use crate::testing::happenings::{bench, happen, happening};
 
 /// One node, and both ends of its session.
 #[derive(Default)]

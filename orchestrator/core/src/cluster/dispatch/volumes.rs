@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
 use crate::objects::{Meta, Operation, Volume};
 use crate::store::State;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::control::open_session;
-use crate::fixture::{Bench, underlay};
+use crate::testing::fixture::{Bench, underlay};
 
 fn report(bench: &mut Bench, index: usize, report: FitnessReport) -> Option<Unfit> {
     let id = bench.node(index);
@@ -27,7 +27,7 @@ fn isolated(seconds: u64) -> FitnessReport {
 
 #[test]
 fn node_is_unfit_since_its_first_fault_began_until_it_reports_none() {
-    let mut bench = Bench::with_nodes(2).upgraded();
+    let mut bench = Bench::with_nodes(2);
     let first = report(&mut bench, 1, fault("engine: hangs", 10)).unwrap();
     assert_eq!(bench.now.since(first.since).as_secs(), 10);
     bench.advance(Duration::from_secs(5));
@@ -38,7 +38,7 @@ fn node_is_unfit_since_its_first_fault_began_until_it_reports_none() {
 
 #[test]
 fn isolated_node_is_unfit_only_while_two_others_are_known_to_have_working_tunnels() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     assert_eq!(report(&mut bench, 0, isolated(9)), None);
     assert!(report(&mut bench, 0, isolated(10)).is_some());
     assert!(
@@ -47,26 +47,16 @@ fn isolated_node_is_unfit_only_while_two_others_are_known_to_have_working_tunnel
     );
     assert_eq!(report(&mut bench, 1, isolated(60)), None);
     assert_eq!(report(&mut bench, 0, isolated(60)), None);
-    let mut older = Bench::with_nodes(3);
-    assert_eq!(report(&mut older, 0, isolated(60)), None);
 }
 
 #[test]
-fn new_session_clears_a_fault_only_after_a_downgrade() {
-    let mut bench = Bench::with_nodes(2).upgraded();
-    let id = bench.node(1);
+fn new_session_clears_no_fault() {
+    let mut bench = Bench::with_nodes(2);
     report(&mut bench, 1, fault("engine: hangs", 10));
-    for (level, shown) in [
-        (Level::CURRENT, NodeState::Down),
-        (Level(3), NodeState::Ready),
-    ] {
-        let description = NodeDescription {
-            level,
-            ..NodeDescription::default()
-        };
-        bench
-            .write(|tx| open_session(tx, &id, description, underlay(1)))
-            .unwrap();
-        assert_eq!(bench.state.node(&id).unwrap().shown_state(), shown);
-    }
+    let (id, description) = (bench.node(1), NodeDescription::default());
+    bench
+        .write(|tx| open_session(tx, &id, description, underlay(1)))
+        .unwrap();
+    let node = bench.state.node(&id).unwrap();
+    assert_eq!(node.shown_state(), NodeState::Down);
 }

@@ -1,10 +1,10 @@
 //! Tests with a leader whose changes are committed at once.
 
 use super::*;
-use crate::consensus::MembershipChange;
-use crate::fixture::{Bench, service_spec};
-use crate::level::Level;
+use crate::cluster::consensus::MembershipChange;
+use crate::cluster::level::Level;
 use crate::objects::node::{HostIdentity, Role};
+use crate::testing::fixture::{Bench, service_spec};
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -95,7 +95,7 @@ fn at(bench: &Bench, elapsed: Duration) -> Moment {
 }
 
 /// A service with a task on each of three nodes, the second of which does not answer any more.
-fn with_silent_host() -> (Led, crate::ids::ServiceId) {
+fn with_silent_host() -> (Led, crate::base::ids::ServiceId) {
     let mut bench = Bench::with_nodes(3);
     let id = bench.create(service_spec("s", 3));
     bench.simulate_nodes();
@@ -117,18 +117,17 @@ fn with_silent_host() -> (Led, crate::ids::ServiceId) {
 fn tasks_of_a_silent_host_are_replaced_only_after_the_host_loss_delay() {
     let (mut led, id) = with_silent_host();
     assert_eq!(led.state(1), NodeState::Unreachable);
-    let node = led.bench.node(1);
-    let there = |led: &Led| {
+    let replacements = |led: &Led| {
         let wanted = led.bench.wanted(&id);
-        wanted
-            .iter()
-            .filter(|t| t.node.as_ref() == Some(&node))
+        let reasons = wanted.iter().map(|task| task.reason());
+        reasons
+            .filter(|it| *it == Some(crate::objects::Reason::Failover))
             .count()
     };
     led.pass(Duration::from_millis(2_499));
-    assert_eq!(there(&led), 1);
+    assert_eq!(replacements(&led), 0);
     led.pass(Duration::from_millis(1));
-    assert_eq!((led.state(1), there(&led)), (NodeState::Down, 0));
+    assert_eq!((led.state(1), replacements(&led)), (NodeState::Down, 1));
 }
 
 #[test]
@@ -173,8 +172,14 @@ fn lost_change_of_the_raft_group_is_requested_again() {
     led.bench.update_node(1, |spec| spec.role = Role::Manager);
     let node = led.bench.node(1);
     let address = "192.0.2.2:2377".parse().unwrap();
+    let request = control::Enrollment {
+        raft_id: 22,
+        address,
+        level: Level::CURRENT,
+        replaces: None,
+    };
     led.bench
-        .write(|tx| control::enroll(tx, &node, (22, address), Level::FIRST))
+        .write(|tx| control::enroll(tx, &node, request))
         .unwrap();
     led.lead.committed(led.bench.state.clone());
     led.settle();

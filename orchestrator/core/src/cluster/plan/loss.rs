@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::time::Timestamp;
+use crate::cluster::outage;
 use crate::objects::{Node, Service, SlotId, Task, Volume};
-use crate::outage;
 use crate::store::State;
-use crate::time::Timestamp;
-use crate::volume_binding::Binding;
-use crate::volume_lifecycle::last_backup;
+use crate::volumes::volume_binding::Binding;
+use crate::volumes::volume_lifecycle::last_backup;
 
 /// About how long the leader takes to notice that a node is silent, with the default tick.
 const DETECTION: Duration = Duration::from_millis(1500);
@@ -199,7 +199,7 @@ impl Scene<'_> {
         let volume = self.before.volume(&name);
         let lease = volume.and_then(|volume| volume.current_lease());
         let backup = volume.and_then(|volume| {
-            // A backup of 0.4.0 names no timeline.
+            // A backup of an unknown timeline counts too.
             let last = volume.backups.last.as_ref();
             last_backup(volume).or(last.filter(|last| last.timeline.is_none()))
         });

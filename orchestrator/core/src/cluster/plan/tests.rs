@@ -2,9 +2,9 @@
 
 use super::loss::Outcome;
 use super::*;
-use crate::fixture::faults::with_volume;
-use crate::fixture::{Bench, service_spec, with_labels};
 use crate::objects::service::ServiceMode;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{Bench, service_spec, with_labels};
 
 /// Slots with the indexes of the nodes that they have and would have.
 fn steps(bench: &Bench, plan: Plan) -> Vec<(String, Option<usize>, Option<usize>)> {
@@ -104,7 +104,7 @@ fn loss_has_an_outcome_a_time_and_the_exposed_data_for_each_kind_of_service() {
             1,
         ),
     ] {
-        let mut bench = Bench::with_nodes(3).upgraded();
+        let mut bench = Bench::with_nodes(3);
         bench.create(spec);
         bench.simulate_nodes();
         let impact = &loss_of(&bench, 1).services["app"];
@@ -114,7 +114,7 @@ fn loss_has_an_outcome_a_time_and_the_exposed_data_for_each_kind_of_service() {
 
 #[test]
 fn service_waits_for_its_tracked_volume_and_for_the_only_manager() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let spec = with_volume(service_spec("db", 3), "v{{.Task.Slot}}");
     bench.create(with_labels(spec, &[("orch.volumes", "wait")]));
     bench.simulate_nodes();

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::scope::Unit;
 use crate::objects::{Operation, Volume};
-use crate::orchestrate::drain_order;
-use crate::scope::Unit;
 use crate::store::State;
+use crate::tasks::orchestrate::drain_order;
 
 /// The volumes whose records, operations or claims have changed. Progress and sizes do not count.
 pub(super) fn changed_volumes(before: &State, state: &State) -> Vec<Unit> {

@@ -7,19 +7,19 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::allocate;
-use crate::ids::{NetworkId, NodeId, ServiceId};
-use crate::marks::Marks;
+use crate::base::ids::{NetworkId, NodeId, ServiceId};
+use crate::base::marks::Marks;
+use crate::base::scope::Scope;
+use crate::networking::allocate;
 use crate::objects::net::Protocol;
 use crate::objects::operation::OperationKind;
 use crate::objects::service::PortConfig;
 use crate::objects::task::NetworkAttachment;
 use crate::objects::{Service, Task};
-use crate::schedule::Wait;
-use crate::scope::Scope;
 use crate::store::State;
-use crate::task_state::TaskState;
-use crate::volume_lifecycle::Need;
+use crate::tasks::schedule::Wait;
+use crate::tasks::task_state::TaskState;
+use crate::volumes::volume_lifecycle::Need;
 
 /// Something that services compete for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::control;
-use crate::fixture::{Bench, network_spec, on_network, service_spec};
-use crate::happenings::storage::{self, Event};
 use crate::objects::ServiceSpec;
 use crate::objects::net::Protocol;
 use crate::objects::service::{PortConfig, PublishMode};
 use crate::store::ObjectKey;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::{Bench, network_spec, on_network, service_spec};
+use crate::testing::happenings::storage::{self, Event};
 
 /// Makes a spec need something of which there is too little for two services.
 type Need = fn(&Bench, ServiceSpec) -> ServiceSpec;

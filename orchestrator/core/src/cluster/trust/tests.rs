@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::base::ids::NodeId;
 use crate::control::{self, NewSecrets};
-use crate::fixture::Bench;
-use crate::ids::NodeId;
 use crate::objects::cluster::{ExternalCa, JoinTokens, RootCa, Rotation};
 use crate::objects::node::{Availability, Role};
+use crate::testing::fixture::Bench;
 
 const NODES: u8 = 4;
 
@@ -164,7 +164,12 @@ impl World {
                 let admit = |tx: &mut Tx<'_>| {
                     control::admit_node(tx, &joined, Role::Worker, Availability::Active)?;
                     let description = Default::default();
-                    control::open_session(tx, &joined, description, crate::fixture::underlay(99))
+                    control::open_session(
+                        tx,
+                        &joined,
+                        description,
+                        crate::testing::fixture::underlay(99),
+                    )
                 };
                 self.bench.write(admit).unwrap();
                 self.renew(&joined);

@@ -1,6 +1,6 @@
 //! Who may copy whose data. A copy reads everything, and pauses its source.
 
-use orch_stack::record::OwnedVolume;
+use orch_project::record::OwnedVolume;
 
 use super::stack::Deployer;
 use super::verdict::{Verdict, needs_grant, refuse_if};

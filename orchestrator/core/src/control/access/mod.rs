@@ -22,14 +22,14 @@ use verdict::{Verdict, all, forbidden, needs_operator};
 
 use super::stack::StackCommand;
 use super::{Command, ControlError, VolumeCommand};
-use crate::cluster_backup::separation;
-use crate::ids::{PlanId, ServiceId, TokenId};
+use crate::base::ids::{PlanId, ServiceId, TokenId};
+use crate::base::time::Timestamp;
+use crate::cluster::cluster_backup::separation;
 use crate::objects::operation::Request;
 use crate::objects::task::TaskOwner;
 use crate::objects::token::{Rights, Role};
 use crate::objects::{Artifact, FileKind, ImageRef, NetworkSpec, Service, ServiceSpec, Task};
 use crate::store::State;
-use crate::time::Timestamp;
 
 /// Something that a deployment is going to create or use.
 #[derive(Debug, Clone, Copy)]

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 
 use super::stack::{Stack, own_repository};
 use super::verdict::{Verdict, all, needs_edit, needs_grant, refuse_if, refuse_setting};
-use crate::allocate::AUTOMATIC_PORTS;
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
+use crate::networking::allocate::AUTOMATIC_PORTS;
 use crate::objects::ServiceOptions;
 use crate::objects::network::INGRESS;
 use crate::objects::options::Parsed;

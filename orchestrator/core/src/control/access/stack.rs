@@ -11,17 +11,17 @@ use super::verdict::{
     Verdict, all, forbidden, needs_edit, needs_grant, needs_operator, refuse, refuse_if,
     refuse_setting,
 };
-use crate::control::network::encrypts_by_default;
+use crate::base::ids::FileId;
+use crate::control::networking::network::encrypts_by_default;
 use crate::control::{ControlError, MissingRight};
-use crate::ids::FileId;
-use crate::network::policy::name_in_rules;
+use crate::networking::network::policy::name_in_rules;
 use crate::objects::mount::MountSource;
 use crate::objects::net::is_any;
 use crate::objects::options::volumes::REPOSITORY;
 use crate::objects::token::{Grants, OWNER_LABELS, Rights, STACK, Scope, owner_of_file, stack_of};
 use crate::objects::{FileKind, ImageRef, Labels, NetworkSpec, Service, ServiceSpec};
 use crate::store::State;
-use crate::volume_binding::Group;
+use crate::volumes::volume_binding::Group;
 
 /// Labels that tools trust because orchd or the engine sets them.
 const SYSTEM_LABELS: [&str; 2] = ["com.orchd.", "com.docker.swarm."];

@@ -9,9 +9,8 @@ mod specs;
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::base::ids::{FileId, NetworkId};
 use crate::control::{self, TokenCommand, Upload};
-use crate::fixture::{Bench, network_spec, on_network, service_spec, with_labels};
-use crate::ids::{FileId, NetworkId};
 use crate::objects::artifact::{Blob, Digest, Platform};
 use crate::objects::encryption::EncryptedOption;
 use crate::objects::mount::{Mount, MountSource};
@@ -24,6 +23,7 @@ use crate::objects::{
     Cluster, Content, FileKind, FileMount, FileSpec, Labels, Meta, RegistryCredentials, Token,
 };
 use crate::store::Tx;
+use crate::testing::fixture::{Bench, network_spec, on_network, service_spec, with_labels};
 
 struct Scene {
     world: Bench,
@@ -47,7 +47,7 @@ fn file(stack: &str, name: &str) -> FileSpec {
 
 impl Scene {
     fn new() -> Self {
-        let mut world = Bench::with_nodes(1).upgraded();
+        let mut world = Bench::with_nodes(1);
         let mut network = |name: &str, stack| {
             let mut spec = network_spec(name, None);
             spec.labels = labels(stack);

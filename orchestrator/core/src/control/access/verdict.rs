@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use crate::refusal::{ControlError, MissingRight};
+use crate::base::refusal::{ControlError, MissingRight};
 
 pub(super) type Verdict = Result<(), ControlError>;
 

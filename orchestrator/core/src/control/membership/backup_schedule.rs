@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
 use super::manager::{Successor, restore};
-use crate::artifacts;
-use crate::cluster_backup::{self, separation};
-use crate::ids::{BackupId, NodeId};
+use crate::base::ids::{BackupId, NodeId};
+use crate::cluster::cluster_backup::{self, separation};
+use crate::control::ControlError;
 use crate::objects::artifact::Digest;
 use crate::objects::backup_schedule::{Attempt, BackupSettings, Purpose, SavedCluster};
 use crate::objects::timetable::Timetable;
 use crate::objects::{BackupSchedule, Meta, Repository};
 use crate::store::{ObjectKey, Tx};
+use crate::tasks::artifacts;
 
 const MAX_FILE_BYTES: usize = 64 << 10;
 
@@ -29,7 +29,7 @@ pub enum BackupCommand {
 }
 
 /// Runs a command; returns the attempt that it has begun.
-pub(super) fn run(
+pub(crate) fn run(
     tx: &mut Tx<'_>,
     command: BackupCommand,
 ) -> Result<Option<BackupId>, ControlError> {

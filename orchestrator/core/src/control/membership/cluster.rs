@@ -6,9 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
-use crate::ids::{ClusterId, NodeId};
-use crate::level::Level;
+use crate::base::ids::{ClusterId, NodeId};
+use crate::control::ControlError;
 use crate::objects::cluster::{JoinTokens, RootCa, Rotation};
 use crate::objects::network::INGRESS;
 use crate::objects::node::{
@@ -16,8 +15,8 @@ use crate::objects::node::{
 };
 use crate::objects::options::cluster::CRON_ZONE;
 use crate::objects::{Cluster, ClusterSpec, Labels, Meta, NetworkSpec, Node, NodeSpec};
-use crate::orchestrate::cron;
 use crate::store::Tx;
+use crate::tasks::orchestrate::cron;
 use crate::validate;
 
 /// The options of `swarm init`, and what the shell created for the new cluster.
@@ -106,7 +105,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         removed_volumes: Vec::new(),
         is_rehearsal: false,
         stopped_services: BTreeSet::new(),
-        level: Level::FIRST,
+        level: init.description.level,
     });
     tx.put(Node {
         id: init.node,
@@ -146,7 +145,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         mtu: None,
         encrypted: None,
     };
-    super::create_network(tx, ingress).map(|_| ())
+    crate::control::create_network(tx, ingress).map(|_| ())
 }
 
 /// The unlock key of a cluster with these settings.

@@ -3,46 +3,66 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::{ControlError, node};
-use crate::consensus::Group;
-use crate::ids::{ClusterId, NodeId};
-use crate::level::Level;
+use super::{node, upgrade};
+use crate::base::ids::{ClusterId, NodeId};
+use crate::base::planted::{self, Fault};
+use crate::cluster::consensus::Group;
+use crate::cluster::level::{self, Level};
+use crate::control::ControlError;
 use crate::objects::node::{Availability, ManagerStatus, NodeDescription, NodeState, Role};
 use crate::objects::writer::Fork;
 use crate::objects::{Cluster, Node};
-use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 
-/// Adds a manager with an empty log to the members that the raft group should have, with a new id
-/// and this address. An earlier id of the node is never used again. `level` is that of its orchd.
+/// The request of a manager with an empty log to join the raft group.
+#[derive(Debug, Clone, Copy)]
+pub struct Enrollment {
+    /// Its new id in the group. An earlier id of the node is never used again.
+    pub raft_id: u64,
+    /// Where it serves node-to-node calls.
+    pub address: SocketAddr,
+    /// The level of its orchd.
+    pub level: Level,
+    /// The node's id that it gives up, from an earlier [`EnrollmentOutcome::Conflict`].
+    pub replaces: Option<u64>,
+}
+
+/// What has become of an [`Enrollment`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EnrollmentOutcome {
+    /// The node has the new id.
+    Enrolled,
+    /// The node keeps this id, which the request does not give up.
+    Conflict(u64),
+}
+
+/// Adds a manager to the members that the raft group should have.
+///
+/// A request can arrive after its own retry, whose id may have a vote by then. So it replaces only
+/// the id that it names, and a sender that still waits asks again after a conflict.
 pub fn enroll(
     tx: &mut Tx<'_>,
     id: &NodeId,
-    (raft_id, address): (u64, SocketAddr),
-    level: Level,
-) -> Result<(), ControlError> {
+    request: Enrollment,
+) -> Result<EnrollmentOutcome, ControlError> {
     let mut node = node::get(tx, id)?;
     if node.spec.role != Role::Manager {
         return Err(ControlError::PermissionDenied(format!(
             "node {id} is not designated as a manager of this swarm"
         )));
     }
-    check_level(tx, &node, level)?;
-    node.manager = Some(ManagerStatus { raft_id, address });
-    tx.put(node);
-    Ok(())
-}
-
-/// Fails if the node's level is below the cluster's: a manager stores everything, so it must
-/// understand everything.
-pub(super) fn check_level(state: &State, node: &Node, level: Level) -> Result<(), ControlError> {
-    if level >= state.level() {
-        return Ok(());
+    upgrade::check_manager(&node, request.level)?;
+    if let Some(known) = &node.manager
+        && request.replaces != Some(known.raft_id)
+    {
+        return Ok(EnrollmentOutcome::Conflict(known.raft_id));
     }
-    Err(ControlError::FailedPrecondition(format!(
-        "orchd on {} is too old for a manager of this swarm: upgrade it first",
-        node.name()
-    )))
+    node.manager = Some(ManagerStatus {
+        raft_id: request.raft_id,
+        address: request.address,
+    });
+    tx.put(node);
+    Ok(EnrollmentOutcome::Enrolled)
 }
 
 /// Changes the address where a manager serves node-to-node calls. Does nothing for other nodes.
@@ -95,8 +115,8 @@ pub fn force_new_cluster(
     address: SocketAddr,
 ) -> Result<(), ControlError> {
     begin_writer(tx);
-    crate::volume_lifecycle::distrust_records(tx);
-    super::stack::drop_plans(tx);
+    crate::volumes::volume_lifecycle::distrust_records(tx);
+    crate::control::stack::drop_plans(tx);
     let mut this = node::get(tx, id)?;
     let others: Vec<Node> = tx
         .nodes()
@@ -112,8 +132,8 @@ pub fn force_new_cluster(
     this.spec.role = Role::Manager;
     this.manager = Some(ManagerStatus { raft_id, address });
     tx.put(this);
-    crate::artifacts::doubt_copies(tx);
-    crate::cluster_backup::begin_series(tx);
+    crate::tasks::artifacts::doubt_copies(tx);
+    crate::cluster::cluster_backup::begin_series(tx);
     Ok(())
 }
 
@@ -167,6 +187,8 @@ pub fn restore(tx: &mut Tx<'_>, host: Successor) -> Result<NodeId, ControlError>
     node::admit_node(tx, &id, Role::Manager, Availability::Active)?;
     node::open_session(tx, &id, host.description, host.address)?;
     force_new_cluster(tx, &id, host.raft_id, host.manager_address)?;
+    // The other nodes are probably lost, and must not hold up the recovery until that shows.
+    level::end_upgrade(tx);
     Ok(id)
 }
 

@@ -4,24 +4,23 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::ControlError;
-use super::manager::check_level;
-use crate::consensus::Group;
-use crate::dispatch::Finding;
-use crate::ids::NodeId;
+use super::upgrade;
+use crate::base::ids::NodeId;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::Finding;
+use crate::control::ControlError;
 use crate::objects::node::{
     Availability, NodeDescription, NodeState, NodeStatus, Outage, Role, TakenPort, TlsInfo,
 };
 use crate::objects::task::TaskOwner;
-use crate::objects::{
-    Cluster, ClusterSpec, HostRanges, HostVolumes, Level, Meta, Node, NodeSpec, Task,
-};
+use crate::objects::{Cluster, ClusterSpec, HostRanges, HostVolumes, Meta, Node, NodeSpec, Task};
 use crate::store::{ObjectKey, Tx};
-use crate::task_state::{Actor, TaskState, may_move};
-use crate::{validate, volume_binding};
+use crate::tasks::task_state::{Actor, TaskState, may_move};
+use crate::validate;
+use crate::volumes::volume_binding;
 
 /// The node with this id.
-pub(super) fn get(tx: &Tx<'_>, id: &NodeId) -> Result<Node, ControlError> {
+pub(crate) fn get(tx: &Tx<'_>, id: &NodeId) -> Result<Node, ControlError> {
     tx.node(id)
         .map(|n| Node::clone(n))
         .ok_or_else(|| ControlError::not_found("node", id))
@@ -77,12 +76,8 @@ pub fn open_session(
     address: IpAddr,
 ) -> Result<(), ControlError> {
     let old = get(tx, id)?;
-    super::encryption::check_session_level(tx, &description.hostname, description.level)?;
+    upgrade::check_session(&description)?;
     let mut node = old.clone();
-    if description.level < Level::FOURTH {
-        // After a downgrade, no report would ever clear these.
-        (node.unfit, node.isolated) = (None, false);
-    }
     node.description = Some(description);
     node.outage = None;
     node.status = NodeStatus {
@@ -163,6 +158,7 @@ pub fn report_host(
             volume_owners: known.volume_owners.clone(),
             copies: known.copies.clone(),
             has_stale_volumes: known.has_stale_volumes,
+            has_unknown_copies: known.has_unknown_copies,
             ..reported
         };
         if description != known {
@@ -202,6 +198,7 @@ pub fn report_volumes(
         description.volume_owners = volumes.stacks;
         description.copies = volumes.copies;
         description.has_stale_volumes = false;
+        description.has_unknown_copies = false;
     }
     if node != before {
         volume_binding::follow_report(tx, &before, &node);
@@ -255,8 +252,11 @@ pub fn update_node(
     if spec.role == Role::Worker && node.spec.role == Role::Manager {
         check_demotion(tx, &node, managers)?;
     }
-    if spec.role == Role::Manager && node.spec.role == Role::Worker {
-        check_level(tx, &node, node.level())?;
+    if spec.role == Role::Manager
+        && node.spec.role == Role::Worker
+        && let Some(description) = &node.description
+    {
+        upgrade::check_manager(&node, description.level)?;
     }
     node.spec = spec;
     tx.put(node);
@@ -278,7 +278,7 @@ pub fn remove_node(tx: &mut Tx<'_>, id: &NodeId, force: bool) -> Result<(), Cont
         )));
     }
     if !force {
-        super::volume_lifecycle::check_removal(tx, &node)?;
+        crate::control::volumes::volume_lifecycle::check_removal(tx, &node)?;
     }
     let lost: Vec<_> = tx.tasks_on(id).map(|t| Task::clone(t)).collect();
     for task in lost {
@@ -321,7 +321,7 @@ fn write_off(tx: &mut Tx<'_>, mut task: Task) {
 }
 
 /// Fails unless the other managers can commit without this node's vote.
-pub(super) fn check_demotion(
+pub(crate) fn check_demotion(
     tx: &Tx<'_>,
     node: &Node,
     managers: &Group,

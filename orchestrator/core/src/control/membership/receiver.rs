@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
+use crate::control::ControlError;
 use crate::objects::Receiver;
 use crate::store::{ObjectKey, State, Tx};
 use crate::validate::is_dns_name;
@@ -19,7 +19,7 @@ pub enum ReceiverCommand {
     Remove(String),
 }
 
-pub(super) fn run(tx: &mut Tx<'_>, command: ReceiverCommand) -> Result<(), ControlError> {
+pub(crate) fn run(tx: &mut Tx<'_>, command: ReceiverCommand) -> Result<(), ControlError> {
     match command {
         ReceiverCommand::Add(receiver) => {
             super::rehearsal::forbid(tx, "notifications")?;

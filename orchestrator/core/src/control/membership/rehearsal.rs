@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use super::ControlError;
+use crate::control::ControlError;
 use crate::objects::cluster::{JoinTokens, RootCa};
 use crate::objects::{Cluster, Runs, Service, ServiceSpec, Task, Volume};
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::volume_binding;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding;
 
-/// Separates a backup's state from its original. Call this before [`super::restore`].
+/// Separates a backup's state from its original. Call this before [`crate::control::restore`].
 ///
 /// Without the original's nodes, the copy knows no address to call. With another CA, neither
 /// cluster accepts a node of the other.
@@ -87,7 +87,7 @@ fn end_task(tx: &mut Tx<'_>, task: &Task) {
 }
 
 /// Lets a service run that the rehearsal has stopped. A schedule holds from now on.
-pub(super) fn release(tx: &mut Tx<'_>, service: &mut Service) {
+pub(crate) fn release(tx: &mut Tx<'_>, service: &mut Service) {
     let Some(mut cluster) = tx.cluster().map(|cluster| Cluster::clone(cluster)) else {
         return;
     };
@@ -101,7 +101,7 @@ pub(super) fn release(tx: &mut Tx<'_>, service: &mut Service) {
 }
 
 /// Says how to start a service that the rehearsal has stopped.
-pub(super) fn stopped_notice(state: &State, spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn stopped_notice(state: &State, spec: &ServiceSpec) -> Option<String> {
     let name = &spec.name;
     let service = state.service_by_name(name)?;
     state.is_stopped_for_rehearsal(&service.id).then(|| {
@@ -110,7 +110,7 @@ pub(super) fn stopped_notice(state: &State, spec: &ServiceSpec) -> Option<String
 }
 
 /// Fails in a rehearsal, which must not have `feature`.
-pub(super) fn forbid(state: &State, feature: &str) -> Result<(), ControlError> {
+pub(crate) fn forbid(state: &State, feature: &str) -> Result<(), ControlError> {
     if state.is_rehearsal() {
         return Err(ControlError::FailedPrecondition(format!(
             "this swarm is a rehearsal, which has no {feature}: to replace its original, leave it \

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
-use crate::allocate::AddressBook;
-use crate::ids::{NetworkId, NodeId, TaskId};
-use crate::network::Family;
+use crate::base::ids::{NetworkId, NodeId, TaskId};
+use crate::control::ControlError;
+use crate::networking::allocate::AddressBook;
+use crate::networking::network::Family;
 use crate::objects::task::{NetworkAttachment, TaskOwner, TaskStatus};
 use crate::objects::{Network, Task};
 use crate::store::{ObjectKey, Tx};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 use crate::validate;
 
 /// A request for the address of an attachment.

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::ControlError;
+use crate::control::ControlError;
 use crate::objects::ServiceSpec;
 use crate::objects::floating::Announce;
 use crate::objects::net::Protocol;
@@ -13,7 +13,7 @@ use crate::objects::options::update::CANARY;
 use crate::objects::service::{EndpointMode, PortConfig, PublishMode};
 use crate::store::State;
 
-pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item = String> {
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item = String> {
     bypass(spec)
         .into_iter()
         .chain(bypass_of_primary(spec))
@@ -22,7 +22,7 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item 
 }
 
 /// Refuses [`LOCAL_INGRESS`] where a client keeps its task only if all nodes choose the same one.
-pub(super) fn check_local_ingress(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
+pub(crate) fn check_local_ingress(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
     let options = &spec.options().endpoint;
     let mut routed = state
         .floating_ips()
@@ -50,7 +50,7 @@ pub(super) fn check_local_ingress(state: &State, spec: &ServiceSpec) -> Result<(
 }
 
 /// Whether [`LOCAL_INGRESS`] applies to a port of the service at this address.
-pub(super) fn has_local_ingress_at(spec: &ServiceSpec, address: IpAddr) -> bool {
+pub(crate) fn has_local_ingress_at(spec: &ServiceSpec, address: IpAddr) -> bool {
     let options = &spec.options().endpoint;
     let mut addresses = ingress_ports(spec).flat_map(|port| options.addresses(port));
     let covers = |bound: IpAddr| {

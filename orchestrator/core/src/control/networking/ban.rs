@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use orch_units::MAX_BANS;
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
+use crate::control::ControlError;
 use crate::objects::ban::{BanOwner, MANUAL, Until};
 use crate::objects::{Ban, Meta};
 use crate::store::{ObjectKey, Tx};
@@ -29,13 +29,13 @@ pub enum BanCommand {
         duration: Option<Duration>,
         /// The user's note.
         reason: String,
-        /// `None` is [`MANUAL`]. Level 5.
+        /// `None` is [`MANUAL`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         owner: Option<String>,
     },
     /// Removes the bans of exactly these ranges, as far as there are any.
     Remove(Vec<IpNet>),
-    /// Like `Remove`, but leaves the bans of other owners. Level 5.
+    /// Like `Remove`, but leaves the bans of other owners.
     Lift {
         /// The clients.
         ranges: Vec<IpNet>,
@@ -61,7 +61,7 @@ impl BanCommand {
     }
 }
 
-pub(super) fn run(tx: &mut Tx<'_>, command: &BanCommand) -> Result<(), ControlError> {
+pub(crate) fn run(tx: &mut Tx<'_>, command: &BanCommand) -> Result<(), ControlError> {
     let ranges = command.ranges();
     if ranges.len() > MAX_BAN_BATCH {
         let message = format!("a request can have at most {MAX_BAN_BATCH} ranges");

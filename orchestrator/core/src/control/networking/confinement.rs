@@ -1,10 +1,10 @@
 //! Keeps a branch from acting as its source: it calls nothing outside, and serves none of the
 //! source's host names.
 
-use orch_stack::Names;
-use orch_stack::branch::Egress;
+use orch_project::Names;
+use orch_project::branch::Egress;
 
-use super::ControlError;
+use crate::control::ControlError;
 use crate::objects::options::http::{Location, PREFIX, group_prefix};
 use crate::objects::options::policy::TO;
 use crate::objects::token::stack_of;
@@ -16,7 +16,7 @@ const VIRTUAL_HOST: &str = "VIRTUAL_HOST=";
 
 /// Gives the spec of a closed branch's service the policy that keeps it inside, unless it has its
 /// own. Every spec passes here, whichever client has sent it.
-pub(super) fn close_egress(state: &State, spec: &mut ServiceSpec) -> Result<(), ControlError> {
+pub(crate) fn close_egress(state: &State, spec: &mut ServiceSpec) -> Result<(), ControlError> {
     let stack = stack_of(&spec.labels).and_then(|name| state.stack_by_name(name));
     let Some(stack) = stack.filter(|stack| {
         stack
@@ -54,7 +54,7 @@ pub(super) fn close_egress(state: &State, spec: &mut ServiceSpec) -> Result<(), 
 }
 
 /// The host names that orchd's proxy, Traefik, Caddy or nginx-proxy would route to a service.
-pub(super) fn host_names(spec: &ServiceSpec) -> Names {
+pub(crate) fn host_names(spec: &ServiceSpec) -> Names {
     let locations = spec
         .options()
         .http
@@ -89,13 +89,13 @@ fn names_for_other_proxies(spec: &ServiceSpec) -> Names {
 }
 
 /// Whether a label configures a proxy. Its routers and their logins only work as a whole.
-pub(super) fn is_for_proxy(key: &str) -> bool {
+pub(crate) fn is_for_proxy(key: &str) -> bool {
     let key = key.to_lowercase();
     key.starts_with("traefik.") || key.starts_with("caddy")
 }
 
 /// Removes the routes for the `reserved` host names. Returns the names that the service has lost.
-pub(super) fn drop_routes(spec: &mut ServiceSpec, reserved: &Names) -> Names {
+pub(crate) fn drop_routes(spec: &mut ServiceSpec, reserved: &Names) -> Names {
     let before = host_names(spec);
     if !names_for_other_proxies(spec).is_disjoint(reserved) {
         let container = &mut spec.task.container;

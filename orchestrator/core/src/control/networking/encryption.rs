@@ -5,18 +5,12 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
-use crate::ids::{NetworkId, NodeId};
-use crate::level::Level;
+use crate::base::ids::{NetworkId, NodeId};
+use crate::control::ControlError;
 use crate::objects::encryption::{EncryptedOption, EncryptionReport, NodeEncryption, Stage};
 use crate::objects::node::NodeState;
 use crate::objects::{Network, Node};
 use crate::store::{State, Tx};
-
-/// An orchd below this level would send the packets of encrypted networks in plain text.
-pub(super) const LEVEL: Level = Level(3);
-/// The first orchd with this level.
-pub(super) const VERSION: &str = "0.3.0";
 
 /// A step in switching the encryption of a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +73,7 @@ pub fn report_encryption(
     id: &NodeId,
     report: Option<EncryptionReport>,
 ) -> Result<(), ControlError> {
-    let mut node = super::node::get(tx, id)?;
+    let mut node = crate::control::membership::node::get(tx, id)?;
     let known = node.encryption.take();
     if let Some(mut report) = report {
         let others = tx.nodes().filter(|other| other.id != *id);
@@ -107,19 +101,6 @@ pub fn report_encryption(
         tx.put(node);
     }
     Ok(())
-}
-
-/// Fails if a node with an orchd of this level must not get a session, and so no assignment.
-pub fn check_session_level(state: &State, host: &str, level: Level) -> Result<(), ControlError> {
-    let mut encrypted = state.networks().filter(|n| !n.encryption().is_plain());
-    match (level < LEVEL).then(|| encrypted.next()).flatten() {
-        Some(network) => Err(ControlError::FailedPrecondition(format!(
-            "orchd on {host} would send the encrypted network {} in plain text: install orchd \
-             {VERSION} or later there",
-            network.spec.name
-        ))),
-        None => Ok(()),
-    }
 }
 
 fn ready(state: &State) -> impl Iterator<Item = &Node> {

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
 use super::balancing::has_local_ingress_at;
-use crate::floating::{hand_over, hindrance, successor};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::control::ControlError;
+use crate::networking::floating::{hand_over, hindrance, successor};
 use crate::objects::floating::{AddressReports, Announce};
 use crate::objects::options::Parsed;
 use crate::objects::options::balancing::LOCAL_INGRESS;
@@ -33,7 +33,7 @@ pub enum AddressCommand {
     Remove(IpAddr),
 }
 
-pub(super) fn run(tx: &mut Tx<'_>, command: AddressCommand) -> Result<(), ControlError> {
+pub(crate) fn run(tx: &mut Tx<'_>, command: AddressCommand) -> Result<(), ControlError> {
     match command {
         AddressCommand::Create {
             address,
@@ -60,7 +60,7 @@ fn create(
     announce: Announce,
     constraints: Vec<String>,
 ) -> Result<(), ControlError> {
-    super::rehearsal::forbid(tx, "floating IPs")?;
+    crate::control::membership::rehearsal::forbid(tx, "floating IPs")?;
     let constraints = Parsed::<Constraints>::from(constraints);
     constraints
         .check()
@@ -158,7 +158,7 @@ fn host_mode_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
 }
 
 /// Fails for a port in host mode on a floating IP, whose holder may have no task of the service.
-pub(super) fn check_floating_ports(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
+pub(crate) fn check_floating_ports(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut addresses = host_mode_addresses(spec).into_iter();
     match addresses.find(|address| state.floating_ip(address).is_some()) {
         Some(address) => Err(ControlError::invalid(format!(
@@ -179,7 +179,10 @@ fn move_to(tx: &mut Tx<'_>, mut ip: FloatingIp, to: Option<NodeId>) -> Result<()
         ));
     }
     let to = to.or_else(|| successor(tx, &ip));
-    let node = super::node::get(tx, &to.ok_or_else(|| refuse("no other node is eligible"))?)?;
+    let node = crate::control::membership::node::get(
+        tx,
+        &to.ok_or_else(|| refuse("no other node is eligible"))?,
+    )?;
     if let Some(reason) = hindrance(&node, &ip) {
         return Err(refuse(&format!("{} {reason}", node.name())));
     }
@@ -196,7 +199,7 @@ pub fn report_addresses(
     id: &NodeId,
     mut reports: AddressReports,
 ) -> Result<(), ControlError> {
-    let mut node = super::node::get(tx, id)?;
+    let mut node = crate::control::membership::node::get(tx, id)?;
     reports.retain(|address, _| tx.floating_ip(address).is_some());
     if node.floating != reports {
         node.floating = reports;

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use super::ControlError;
-use crate::health::is_on_lost_node;
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
+use crate::control::ControlError;
+use crate::monitoring::health::is_on_lost_node;
 use crate::objects::{Service, SlotId};
 use crate::store::State;
 
@@ -65,12 +65,12 @@ fn is_unambiguous(state: &State, own: &NetworkId, address: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Bench, on_network, service_spec};
     use crate::objects::Network;
+    use crate::testing::fixture::{Bench, on_network, service_spec};
 
     #[test]
     fn address_is_the_virtual_ip_unless_another_network_has_it_too() {
-        let mut bench = Bench::with_nodes(1).upgraded();
+        let mut bench = Bench::with_nodes(1);
         let (own, other) = (bench.network("own", None), bench.network("other", None));
         let id = bench.create(on_network(service_spec("db", 1), &own));
         bench.simulate_nodes();

@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_common::labels::http::NAME;
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
 use super::network::create_network;
-use crate::http::{certificates, routes};
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
+use crate::control::ControlError;
+use crate::networking::allocate;
+use crate::networking::http::{certificates, routes};
 use crate::objects::http::certificate::Issuer;
 use crate::objects::http::middleware::Middleware;
 use crate::objects::http::settings::AcmeSettings;
 use crate::objects::token::stack_of;
-use crate::objects::{Certificate, HostName, HttpSettings, Level, Meta, Network, NetworkSpec};
+use crate::objects::{Certificate, HostName, HttpSettings, Meta, Network, NetworkSpec};
 use crate::store::{ObjectKey, Tx};
-use crate::{allocate, validate};
+use crate::validate;
 
 /// All middlewares are in one object.
 const MAX_MIDDLEWARES: usize = 100;
@@ -66,7 +67,7 @@ pub enum HttpCommand {
     },
 }
 
-pub(super) fn run(tx: &mut Tx<'_>, command: HttpCommand) -> Result<(), ControlError> {
+pub(crate) fn run(tx: &mut Tx<'_>, command: HttpCommand) -> Result<(), ControlError> {
     let mut settings = tx.http().cloned().map_or_else(|| new_settings(tx), Ok)?;
     match command {
         HttpCommand::Enable {
@@ -156,8 +157,7 @@ fn provide_network(tx: &mut Tx<'_>) -> Result<NetworkId, ControlError> {
         )));
     }
     let (id, network) = (network.id.clone(), Network::clone(network));
-    // An older node would keep its engine's IPv4-only copy of the network.
-    if !network.spec.ipv6 && tx.level() >= Level::SIXTH {
+    if !network.spec.ipv6 {
         add_ipv6(tx, network)?;
     }
     Ok(id)

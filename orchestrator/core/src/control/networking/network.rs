@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::ControlError;
-use crate::allocate;
-use crate::ids::{NetworkId, NodeId};
-use crate::network::is_on_down_node;
+use crate::base::ids::{NetworkId, NodeId};
+use crate::control::ControlError;
+use crate::networking::allocate;
+use crate::networking::network::is_on_down_node;
 use crate::objects::encryption::EncryptedOption;
 use crate::objects::net::overlap;
 use crate::objects::task::TaskOwner;
@@ -44,7 +44,7 @@ pub fn create_network(tx: &mut Tx<'_>, mut spec: NetworkSpec) -> Result<NetworkI
 }
 
 /// Whether new networks are encrypted unless their option says otherwise.
-pub(super) fn encrypts_by_default(state: &State) -> bool {
+pub(crate) fn encrypts_by_default(state: &State) -> bool {
     let cluster = state.cluster();
     cluster.is_some_and(|cluster| cluster.spec.options().encrypt_networks)
 }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_stack::Names;
+use orch_project::Names;
 
-use super::ControlError;
-use crate::ids::NetworkId;
-use crate::network::policy::{Owner, resolve};
-use crate::network::{common, identity_of};
+use crate::base::ids::NetworkId;
+use crate::control::ControlError;
+use crate::networking::network::policy::{Owner, resolve};
+use crate::networking::network::{common, identity_of};
 use crate::objects::options::policy::{FROM, ONLY, Peer, Policy};
 use crate::objects::token::stack_of;
 use crate::objects::{Labels, Network, ServiceSpec};
@@ -15,7 +15,7 @@ use crate::store::{State, Tx};
 use crate::validate;
 
 /// Sets or removes the label `orch.only` of a network, which may be in use.
-pub(super) fn restrict_network(
+pub(crate) fn restrict_network(
     tx: &mut Tx<'_>,
     id: &NetworkId,
     only: Option<String>,
@@ -32,7 +32,7 @@ pub(super) fn restrict_network(
 }
 
 /// Warnings about the policy of a service.
-pub(super) fn warnings(state: &State, spec: &ServiceSpec, planned: &Names) -> Vec<String> {
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec, planned: &Names) -> Vec<String> {
     let Some(policy) = spec.options().policy.clone() else {
         return Vec::new();
     };

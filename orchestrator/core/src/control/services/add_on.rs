@@ -3,7 +3,6 @@
 use crate::objects::ServiceSpec;
 use crate::objects::options::cron::{CRON, ignored_label, is_for_add_on, needs_login};
 use crate::objects::schedule::Schedule;
-use crate::orchestrate::cron;
 use crate::store::State;
 
 fn is_concerned(spec: &ServiceSpec) -> bool {
@@ -34,9 +33,6 @@ pub fn schedule_fault(state: &State, spec: &ServiceSpec) -> Option<String> {
         Ok(None) => "its tasks run continuously; give it 0 replicas or a restart condition other \
              than \"any\""
             .to_owned(),
-        Ok(Some(_)) if state.level() < cron::LEVEL => {
-            "that needs orchd 0.3.0 on every node; see \"orchctl node ls\"".to_owned()
-        }
         Ok(Some(_)) => {
             return ignored_label(&spec.labels)
                 .map(|error| format!("{error}; treating it as false"));

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
-use crate::artifacts;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::control::ControlError;
 use crate::objects::artifact::{Blob, CopyState, Digest, Platform};
 use crate::objects::task::ContainerSpec;
-use crate::objects::{Artifact, ImageRef, Level, Meta, Service, ServiceSpec, Stack};
-use crate::schedule::canonical_architecture;
+use crate::objects::{Artifact, ImageRef, Meta, Service, ServiceSpec, Stack};
 use crate::store::{ObjectKey, State, Tx};
+use crate::tasks::artifacts;
+use crate::tasks::schedule::canonical_architecture;
 
 /// Content that a manager has received completely.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct Upload {
     pub volumes: Vec<String>,
     /// The name that means this image from now on.
     pub name: Option<String>,
-    /// The project that it belongs to. Level 6; ignored below that.
+    /// The project that it belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stack: Option<String>,
 }
@@ -100,9 +100,6 @@ pub fn put_artifact(tx: &mut Tx<'_>, upload: Upload) -> Result<(), ControlError>
 
 /// A project owns what it has pushed, even if no service ever runs that.
 fn record_push(tx: &mut Tx<'_>, name: String, id: Digest, image: Option<String>) {
-    if tx.level() < Level::SIXTH {
-        return;
-    }
     let known = tx.stack(&name).map(|known| Stack::clone(known));
     let mut stack = Stack {
         name,
@@ -160,7 +157,7 @@ pub fn push_warnings(state: &State, name: &str, platform: &Platform) -> Vec<Stri
 }
 
 /// Fails if a spec needs files that the cluster lacks, or a pushed image that no node can run.
-pub(super) fn check_artifacts(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
+pub(crate) fn check_artifacts(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
     let container = &spec.task.container;
     if let Some(archive) = container.archives().find(|id| state.artifact(id).is_none()) {
         return Err(ControlError::FailedPrecondition(format!(
@@ -171,7 +168,7 @@ pub(super) fn check_artifacts(state: &State, spec: &ServiceSpec) -> Result<(), C
 }
 
 /// Fails if no node can run a container's pushed image.
-pub(super) fn check_platform(state: &State, container: &ContainerSpec) -> Result<(), ControlError> {
+pub(crate) fn check_platform(state: &State, container: &ContainerSpec) -> Result<(), ControlError> {
     let image = state.pushed_image(&container.image_ref());
     image.map_or(Ok(()), |image| {
         check_runnable(state, &container.image, image)

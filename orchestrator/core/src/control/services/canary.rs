@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use super::ControlError;
-use crate::http::routes::{destination, locations};
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
+use crate::control::ControlError;
+use crate::networking::http::routes::{destination, locations};
 use crate::objects::options::update::CANARY;
 use crate::objects::service::{CanaryPhase, UpdateState, UpdateStatus};
 use crate::objects::{Service, ServiceSpec};
-use crate::orchestrate::is_settled;
-use crate::references::check_files;
 use crate::store::{State, Tx};
+use crate::tasks::orchestrate::is_settled;
+use crate::tasks::references::check_files;
 
 /// Begins, continues or ends the canary phase of `new`, which is `old` after a user's update.
-pub(super) fn follow_update(
+pub(crate) fn follow_update(
     tx: &Tx<'_>,
     old: &Service,
     new: &mut Service,

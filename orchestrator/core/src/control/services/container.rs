@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use orch_stack::labels::{ONE_OFF, PROJECT, RUN_NAME};
+use orch_project::labels::{ONE_OFF, PROJECT, RUN_NAME};
 
-use super::{ControlError, find_task};
-use crate::ids::{NodeId, TaskId};
+use crate::base::ids::{NodeId, TaskId};
+use crate::control::{ControlError, find_task};
 use crate::objects::Task;
 use crate::objects::task::TaskOwner;
 use crate::store::State;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// Length of the ids that Docker shows. A shorter text could be the name of something else.
 const SHORT_ID: usize = 12;

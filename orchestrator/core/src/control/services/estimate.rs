@@ -7,7 +7,7 @@ use crate::store::State;
 
 /// The bytes that one task will probably use. Branches of the same data tell most, because their
 /// source may have far more clients. Then comes that source, and then any other branch.
-pub(super) fn memory(state: &State, spec: &ServiceSpec) -> Option<u64> {
+pub(crate) fn memory(state: &State, spec: &ServiceSpec) -> Option<u64> {
     let own = spec.sleep_group()?;
     let suffix = spec.name.strip_prefix(own)?;
     let counterpart = |stack: &str| {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{ControlError, update_service};
-use crate::ids::{FileId, ServiceId};
+use crate::base::ids::{FileId, ServiceId};
+use crate::control::{ControlError, update_service};
 use crate::objects::network::REPLACES;
 use crate::objects::{FileKind, FileSpec, Labels, Meta, Service, StoredFile, TaskSpec};
-use crate::orchestrate::takes_tasks;
 use crate::store::{ObjectKey, State, Tx};
+use crate::tasks::orchestrate::takes_tasks;
 use crate::validate;
 
 /// Creates a secret or config.
@@ -23,7 +23,8 @@ pub fn create_file(
             name: spec.name,
         });
     }
-    crate::volume_lifecycle::check_new_file(tx, kind, &spec).map_err(ControlError::invalid)?;
+    crate::volumes::volume_lifecycle::check_new_file(tx, kind, &spec)
+        .map_err(ControlError::invalid)?;
     let id = FileId::from_random(tx.random());
     tx.put(StoredFile {
         id: id.clone(),
@@ -126,7 +127,7 @@ fn forget_replaced(tx: &mut Tx<'_>) {
 }
 
 /// Whether a project's rollback would need this content. It never restores that of a secret.
-pub(super) fn is_restorable(state: &State, id: &FileId) -> bool {
+pub(crate) fn is_restorable(state: &State, id: &FileId) -> bool {
     state
         .file(id)
         .is_some_and(|file| file.kind == FileKind::Config)

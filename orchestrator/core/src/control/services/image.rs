@@ -5,9 +5,9 @@
 mod tests;
 
 use crate::objects::options::cron::ADD_ON_SCHEDULE;
-use crate::objects::{ImageRef, Level, Service, ServiceSpec};
-use crate::schedule::may_run_on;
+use crate::objects::{ImageRef, Service, ServiceSpec};
 use crate::store::State;
+use crate::tasks::schedule::may_run_on;
 
 /// What a registry says about a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +66,6 @@ impl TagLookup {
     /// knows for this tag is kept. Returns a warning for the user.
     pub fn apply(
         self,
-        state: &State,
         service: Option<&Service>,
         spec: &mut ServiceSpec,
         answer: Result<Manifest, String>,
@@ -76,9 +75,9 @@ impl TagLookup {
         let follows_tag = spec.labels.contains_key(ADD_ON_SCHEDULE);
         match (self, answer) {
             (Self::Check, answer) => moved_warning(service?, spec, &answer.ok()?.digest),
-            (Self::NewTasks, Ok(_)) if state.level() < Level::FOURTH || follows_tag => None,
+            (Self::NewTasks, Ok(_)) if follows_tag => None,
             (Self::Requested | Self::NewTasks, Ok(manifest)) => {
-                self.record(state, spec, manifest);
+                self.record(spec, manifest);
                 None
             }
             (Self::Requested | Self::NewTasks, Err(cause)) => {
@@ -91,15 +90,15 @@ impl TagLookup {
                      keeps {}; to fetch a newer image, repeat the update later with --force.",
                     known.digest
                 );
-                self.record(state, spec, known);
+                self.record(spec, known);
                 Some(warning)
             }
         }
     }
 
-    fn record(self, state: &State, spec: &mut ServiceSpec, manifest: Manifest) {
+    fn record(self, spec: &mut ServiceSpec, manifest: Manifest) {
         let container = &mut spec.task.container;
-        if self == Self::Requested || state.level() < Level::FOURTH {
+        if self == Self::Requested {
             container.image = format!("{}@{}", container.image, manifest.digest);
             spec.task.placement.platforms = manifest.platforms;
         } else {
@@ -109,7 +108,7 @@ impl TagLookup {
 }
 
 /// Carries the recorded digest over to a spec that replaces no task: clients never send it.
-pub(super) fn keep_digest(state: &State, service: &Service, spec: &mut ServiceSpec) {
+pub(crate) fn keep_digest(state: &State, service: &Service, spec: &mut ServiceSpec) {
     if spec.task.container.image_digest.is_none() && keeps_tasks(state, service, spec) {
         let recorded = &service.spec.task.container.image_digest;
         spec.task.container.image_digest.clone_from(recorded);

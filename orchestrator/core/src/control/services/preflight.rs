@@ -1,25 +1,21 @@
 //! Finds the mistakes in a spec before a deployment has changed anything.
 
-use super::ControlError;
 use super::artifact::check_platform;
-use super::command::Command;
+use crate::control::ControlError;
+use crate::networking::{allocate, http};
 use crate::objects::{Node, ServiceSpec};
-use crate::schedule::may_run_on;
 use crate::store::State;
-use crate::{allocate, http, validate};
+use crate::tasks::schedule::may_run_on;
+use crate::validate;
 
 /// Fails if creating or updating the service would, or if no node could ever run it. Networks,
 /// secrets, configs and files are not checked: the deployment creates them first.
 pub fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
-    Command::CreateService {
-        spec: Box::new(spec.clone()),
-        credentials: None,
-    }
-    .check_level(state)?;
+    crate::control::membership::upgrade::check_new_spec(state)?;
     validate::service_spec(spec)?;
     validate::schedule(spec)?;
     let existing = state.service_by_name(&spec.name);
-    super::volume_lifecycle::check_volume_labels(
+    crate::control::volumes::volume_lifecycle::check_volume_labels(
         state,
         existing.map(|service| &service.spec),
         spec,

@@ -2,22 +2,22 @@
 
 use orch_common::labels::address::{IPV4, IPV6};
 
-use orch_stack::Names;
+use orch_project::Names;
 
-use super::ControlError;
 use super::add_on::schedule_warning;
 use super::artifact::check_artifacts;
-use super::balancing::check_local_ingress;
-use super::confinement::close_egress;
-use super::floating::check_floating_ports;
 use super::image::keep_digest;
 use super::sidecars::check_owners;
-use super::volume_lifecycle::{check_volume_options, volume_warnings};
-use crate::allocate;
-use crate::http::routes;
-use crate::ids::{ID_LEN, ServiceId};
-use crate::network;
-use crate::network::Protocol;
+use crate::base::ids::{ID_LEN, ServiceId};
+use crate::control::ControlError;
+use crate::control::networking::balancing::check_local_ingress;
+use crate::control::networking::confinement::close_egress;
+use crate::control::networking::floating::check_floating_ports;
+use crate::control::volumes::volume_lifecycle::{check_volume_options, volume_warnings};
+use crate::networking::allocate;
+use crate::networking::http::routes;
+use crate::networking::network;
+use crate::networking::network::Protocol;
 use crate::objects::node::TakenPort;
 use crate::objects::options::cron::{Overlap, has_same_times};
 use crate::objects::service::{PublishMode, UpdateOrder, UpdateState, UpdateStatus};
@@ -25,12 +25,12 @@ use crate::objects::task::INTERFACE_SYSCTLS;
 use crate::objects::{
     Balance, JobRun, Meta, RegistryCredentials, Runs, Service, ServiceSpec, Task,
 };
-use crate::orchestrate::rebalance::why_fixed;
-use crate::orchestrate::{self, cron};
-use crate::references::{check_files, check_networks};
-use crate::schedule::Preference;
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::orchestrate::rebalance::why_fixed;
+use crate::tasks::orchestrate::{self, cron};
+use crate::tasks::references::{check_files, check_networks};
+use crate::tasks::schedule::Preference;
+use crate::tasks::task_state::{DesiredState, TaskState};
 use crate::validate;
 
 fn get(tx: &Tx<'_>, id: &ServiceId) -> Result<Service, ControlError> {
@@ -177,7 +177,7 @@ pub fn promotes_canary(state: &State, service: &Service, spec: &ServiceSpec) -> 
 /// wait for their client to attach. A paused update continues, and a rehearsal's stop ends.
 pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
     let mut service = get(tx, id)?;
-    super::rehearsal::release(tx, &mut service);
+    crate::control::membership::rehearsal::release(tx, &mut service);
     let is_paused =
         |status: &mut UpdateStatus| status.state == UpdateState::Paused && status.canary.is_none();
     if service.update_status.take_if(is_paused).is_some() {
@@ -277,7 +277,9 @@ pub fn run_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<u64, ControlError>
     let overlap = cron::schedule_of(tx, &service.spec).map(|schedule| schedule.timing.overlap);
     let refusal = if !service.runs_once() {
         format!("service {name} is not a job managed by orchd: see \"orchctl service ls\"")
-    } else if let Some(notice) = super::rehearsal::stopped_notice(tx, &service.spec) {
+    } else if let Some(notice) =
+        crate::control::membership::rehearsal::stopped_notice(tx, &service.spec)
+    {
         notice
     } else if overlap != Some(Overlap::Replace) && cron::still_works(tx, &service) {
         format!(
@@ -326,7 +328,7 @@ pub fn rebalance(tx: &mut Tx<'_>, ids: &[ServiceId]) -> Result<(), ControlError>
 pub fn remove_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
     let service = get(tx, id)?;
     let removed = network::removed_service(tx, &service);
-    crate::allocate::routes::hand_over(tx, &service);
+    crate::networking::allocate::routes::hand_over(tx, &service);
     let tasks: Vec<Task> = tx.tasks_of(Some(id)).map(|t| Task::clone(t)).collect();
     for mut task in tasks {
         if task.status.state == TaskState::Running {
@@ -369,23 +371,27 @@ pub fn planned_spec_warnings(state: &State, spec: &ServiceSpec, planned: &Names)
     let mut networks = state.networks_of(spec).into_iter();
     let is_encrypted =
         networks.any(|(id, _)| state.network(id).is_some_and(|n| n.spec.is_encrypted()));
-    let hosts = is_encrypted.then(|| super::encryption_warnings(state));
+    let hosts = is_encrypted.then(|| crate::control::encryption_warnings(state));
     preferences
         .chain(options)
         .chain(without_effect(spec))
         .chain(port_of_tunnel(state, spec))
         .chain(schedule_warning(state, spec))
         .chain(rebalance_warning(spec))
-        .chain(super::rehearsal::stopped_notice(state, spec))
+        .chain(crate::control::membership::rehearsal::stopped_notice(
+            state, spec,
+        ))
         .chain(super::sleep::warning(spec))
         .chain(super::sidecars::warnings(state, spec, planned))
-        .chain(super::balancing::warnings(state, spec))
-        .chain(super::policy::warnings(state, spec, planned))
-        .chain(super::volume::two_writers_warning(spec))
+        .chain(crate::control::networking::balancing::warnings(state, spec))
+        .chain(crate::control::networking::policy::warnings(
+            state, spec, planned,
+        ))
+        .chain(crate::control::volumes::volume::two_writers_warning(spec))
         .chain(routes::warnings(state, spec))
         .chain(routes::traefik_warnings(state, spec))
         .chain(volume_warnings(spec))
-        .chain(super::recovery::warnings(state, spec))
+        .chain(crate::control::volumes::recovery::warnings(state, spec))
         .chain(hosts.into_iter().flatten())
         .collect()
 }

@@ -1,14 +1,14 @@
 //! Checks a sidecar against its owners.
 
-use orch_stack::Names;
+use orch_project::Names;
 
-use super::ControlError;
+use crate::control::ControlError;
 use crate::objects::ServiceSpec;
 use crate::objects::options::sleep::AFTER;
 use crate::store::State;
 
 /// An owner that does not exist is no error, because services may be created in any order.
-pub(super) fn check_owners(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
+pub(crate) fn check_owners(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
     for (label, name) in spec.task.namespaces().joins() {
         let Some(owner) = state.service_by_name(name) else {
             continue;
@@ -33,7 +33,7 @@ pub(super) fn check_owners(state: &State, spec: &ServiceSpec) -> Result<(), Cont
     Ok(())
 }
 
-pub(super) fn warnings(state: &State, spec: &ServiceSpec, planned: &Names) -> Vec<String> {
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec, planned: &Names) -> Vec<String> {
     let owners = spec.task.owners().into_iter();
     let missing =
         owners.filter(|name| state.service_by_name(name).is_none() && !planned.contains(*name));

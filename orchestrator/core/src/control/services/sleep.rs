@@ -1,12 +1,12 @@
-//! Begins the phases of sleep groups. [`crate::sleep`] takes them further.
+//! Begins the phases of sleep groups. [`crate::projects::sleep`] takes them further.
 
-use super::ControlError;
+use crate::control::ControlError;
 use crate::objects::options::endpoint::{has_traefik_label, keeps_traefik_off_tasks};
 use crate::objects::options::sleep::AFTER;
 use crate::objects::service::EndpointMode;
-use crate::objects::{Level, ServiceSpec, SleepGroup, SleepPhase};
-use crate::orchestrate::sleep_obstacle;
+use crate::objects::{ServiceSpec, SleepGroup, SleepPhase};
 use crate::store::Tx;
+use crate::tasks::orchestrate::sleep_obstacle;
 
 /// Begins a phase, or the same one again.
 pub(crate) fn begin_phase(tx: &mut Tx<'_>, name: &str, phase: SleepPhase, setback: Option<String>) {
@@ -14,8 +14,7 @@ pub(crate) fn begin_phase(tx: &mut Tx<'_>, name: &str, phase: SleepPhase, setbac
     let known = tx.sleep_group(&name).map(|known| SleepGroup::clone(known));
     let known = known.unwrap_or_default();
     let woke_at = match phase {
-        // An older node would never let the clients of an awake group go.
-        SleepPhase::Waking => (tx.level() >= Level::SIXTH).then_some(since),
+        SleepPhase::Waking => Some(since),
         SleepPhase::Awake | SleepPhase::Closing => known.woke_at,
         SleepPhase::Asleep | SleepPhase::Queued | SleepPhase::Refused => None,
     };
@@ -31,7 +30,7 @@ pub(crate) fn begin_phase(tx: &mut Tx<'_>, name: &str, phase: SleepPhase, setbac
 }
 
 /// Lets a group fall asleep, beginning with `next`. Only Closing spares its outside connections.
-pub(super) fn sleep(tx: &mut Tx<'_>, name: &String, next: SleepPhase) -> Result<(), ControlError> {
+pub(crate) fn sleep(tx: &mut Tx<'_>, name: &String, next: SleepPhase) -> Result<(), ControlError> {
     let phase = phase_of(tx, name)?;
     if phase.is_stopped() || phase == next {
         return Ok(());
@@ -45,10 +44,10 @@ pub(super) fn sleep(tx: &mut Tx<'_>, name: &String, next: SleepPhase) -> Result<
 }
 
 /// Wakes a group. If it is awake, its idle time begins again.
-pub(super) fn wake(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
+pub(crate) fn wake(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
     let notices = tx
         .sleepers(name)
-        .map(|service| super::rehearsal::stopped_notice(tx, &service.spec));
+        .map(|service| crate::control::membership::rehearsal::stopped_notice(tx, &service.spec));
     if let Some(notice) = Option::<Vec<_>>::from_iter(notices).and_then(|mut all| all.pop()) {
         return Err(ControlError::FailedPrecondition(notice));
     }
@@ -71,7 +70,7 @@ fn phase_of(tx: &Tx<'_>, name: &String) -> Result<SleepPhase, ControlError> {
 }
 
 /// Connections to task addresses have no flows, so nodes neither see nor hold them.
-pub(super) fn warning(spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn warning(spec: &ServiceSpec) -> Option<String> {
     spec.sleep_group()?;
     let (clients, fix) = if spec.endpoint.mode == EndpointMode::DnsRoundRobin {
         ("DNS round robin", "use --endpoint-mode vip")

@@ -1,12 +1,12 @@
 //! Reports of nodes on their tasks.
 
-use crate::dispatch::TaskReport;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::cluster::dispatch::TaskReport;
+use crate::networking::primary;
 use crate::objects::task::TaskOwner;
 use crate::objects::{Task, task::TaskStatus};
-use crate::primary;
 use crate::store::{Tx, continues};
-use crate::task_state::{Actor, TaskState, may_move};
+use crate::tasks::task_state::{Actor, TaskState, may_move};
 
 /// Stores a node's reports. Ignores those about unknown tasks, about tasks of other nodes, and
 /// about states that a task has already passed.
@@ -52,7 +52,11 @@ fn went_with_the_cluster(task: &Task, status: &TaskStatus, version: u64) -> bool
 }
 
 /// The task after the report; `None` if the report is outdated or changes nothing.
-fn advanced(mut task: Task, status: &TaskStatus, now: crate::time::Timestamp) -> Option<Task> {
+fn advanced(
+    mut task: Task,
+    status: &TaskStatus,
+    now: crate::base::time::Timestamp,
+) -> Option<Task> {
     let old = &task.status;
     // A report without a container does not mean that there is none.
     let container = status.container.clone().or_else(|| old.container.clone());

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::objects::service::UpdateStatus;
 use crate::objects::{Service, ServiceSpec, Trial};
-use crate::orchestrate::{has_trials, is_up_to_date};
 use crate::store::{State, Tx};
+use crate::tasks::orchestrate::{has_trials, is_up_to_date};
 
 /// Makes the last spec that has served the previous one of `new`, which is `old` after an update.
-pub(super) fn follow_update(tx: &Tx<'_>, old: &Service, new: &mut Service) {
+pub(crate) fn follow_update(tx: &Tx<'_>, old: &Service, new: &mut Service) {
     let was_stopped = old.spec.replicas() == Some(0);
     let Some(mut stable) = old.stable_spec().cloned() else {
         new.trial = begin(tx, old, new);
@@ -18,7 +18,7 @@ pub(super) fn follow_update(tx: &Tx<'_>, old: &Service, new: &mut Service) {
         return;
     };
     stable.mode = new.spec.mode.clone();
-    if !has_trials(tx, new) || stable.task.is_equivalent(&new.spec.task) {
+    if !has_trials(new) || stable.task.is_equivalent(&new.spec.task) {
         new.trial = None;
     } else if old.spec.task.is_equivalent(&new.spec.task) {
         repeat_label_changes(&old.spec, &new.spec, &mut stable);
@@ -30,9 +30,8 @@ pub(super) fn follow_update(tx: &Tx<'_>, old: &Service, new: &mut Service) {
 }
 
 /// The trial of `new`, if it replaces the tasks of a spec that has served.
-pub(super) fn begin(state: &State, old: &Service, new: &Service) -> Option<Trial> {
-    if !has_trials(state, new) || old.trial.is_some() || old.spec.task.is_equivalent(&new.spec.task)
-    {
+pub(crate) fn begin(state: &State, old: &Service, new: &Service) -> Option<Trial> {
+    if !has_trials(new) || old.trial.is_some() || old.spec.task.is_equivalent(&new.spec.task) {
         return None;
     }
     let mut tasks = state.tasks_of(Some(&old.id));
@@ -47,7 +46,7 @@ pub(super) fn begin(state: &State, old: &Service, new: &Service) -> Option<Trial
 
 /// Begins or continues the update to a spec on trial. It would not begin by itself if no slot has
 /// an old task to replace, and then nothing would monitor the new ones.
-pub(super) fn monitor(tx: &Tx<'_>, service: &mut Service) {
+pub(crate) fn monitor(tx: &Tx<'_>, service: &mut Service) {
     if service.trial.is_some() && service.update_status.is_none() {
         service.update_status = Some(UpdateStatus::updating(tx.now()));
     }

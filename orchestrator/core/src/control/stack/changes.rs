@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use orch_stack::history::Change;
-use orch_stack::labels::OF_IMAGE;
+use orch_project::history::Change;
+use orch_project::labels::OF_IMAGE;
 
 use crate::objects::mount::Mount;
 use crate::objects::{FileKind, FileMount, ServiceSpec};

@@ -4,9 +4,9 @@
 //! older version of the job must not run either, because the data may be partly migrated. The same
 //! holds for all jobs after a restore of the project's data.
 
-use orch_stack::plan::{Action, Effect, Plan};
-use orch_stack::readiness::Goal;
-use orch_stack::request::Verb;
+use orch_project::plan::{Action, Effect, Plan};
+use orch_project::readiness::Goal;
+use orch_project::request::Verb;
 
 use crate::objects::{Service, StackPlan, TaskSpec};
 use crate::store::State;

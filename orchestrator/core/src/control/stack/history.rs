@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_stack::history::{Change, Origin, Outcome};
-use orch_stack::labels::ONE_OFF;
-use orch_stack::plan::{Interruption, StepState};
-use orch_stack::readiness::{Baseline, Goal, Readiness, judge};
-use orch_stack::watch::START_TIMEOUT;
+use orch_project::history::{Change, Origin, Outcome};
+use orch_project::labels::ONE_OFF;
+use orch_project::plan::{Interruption, StepState};
+use orch_project::readiness::{Baseline, Goal, Readiness, judge};
+use orch_project::watch::START_TIMEOUT;
 
 use super::{DryRun, Submission, changes};
 use crate::objects::service::{UpdateConfig, UpdateState};
 use crate::objects::{HistoryEntry, HistoryKey, Meta, Service, ServiceSpec, StackPlan};
-use crate::orchestrate::{has_finished, service_view, serving_since};
 use crate::store::{ObjectKey, State, Tx};
+use crate::tasks::orchestrate::{has_finished, service_view, serving_since};
 
 /// How many deployments a project remembers, apart from older ones that it can return to.
 const REMEMBERED: usize = 10;

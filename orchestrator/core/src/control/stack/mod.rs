@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 
 pub use branch::{Branching, adapt_to_branch, check_data_source};
 use data::{ProjectBackup, ProjectRestore};
-use orch_stack::graph::Graph;
-use orch_stack::history::Origin;
-use orch_stack::labels::{is_of_replica, is_stopped};
-use orch_stack::plan::{Action, Deleted, Effect, Plan};
-use orch_stack::planner;
-use orch_stack::record::Member;
-use orch_stack::request::{Operation, Request, Verb};
+use orch_project::graph::Graph;
+use orch_project::history::Origin;
+use orch_project::labels::{is_of_replica, is_stopped};
+use orch_project::plan::{Action, Deleted, Effect, Plan};
+use orch_project::planner;
+use orch_project::record::Member;
+use orch_project::request::{Operation, Request, Verb};
 pub use record::current_stack;
 use record::record_changes;
 pub(crate) use record::{changed_stacks, refresh};
@@ -32,15 +32,15 @@ pub(crate) use steps::advance;
 pub use teardown::shared;
 
 use super::{Actor, ControlError, StackPart};
-use crate::allocate::fixed;
-use crate::ids::PlanId;
+use crate::base::ids::PlanId;
+use crate::base::time::Timestamp;
+use crate::networking::allocate::fixed;
 use crate::objects::mount::Mount;
 use crate::objects::stack::PlannedService;
 use crate::objects::token::stack_of;
 use crate::objects::{Meta, PlanInput, Service, SleepPhase, Stack, StackPlan};
 use crate::store::{Entropy, ObjectKey, State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::drop_claims;
+use crate::volumes::volume_binding::drop_claims;
 
 /// The most unfinished plans of a stack, and the most finished ones that it keeps.
 const MAX_PLANS: usize = 64;

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use orch_stack::Names;
-use orch_stack::labels::{HOME_SUFFIX, ONE_OFF, PROJECT, SERVICE, is_stopped};
-use orch_stack::record::{self, Record, VolumeOptions};
-use orch_stack::translate::{Objects, ServiceFacts};
+use orch_project::Names;
+use orch_project::labels::{HOME_SUFFIX, ONE_OFF, PROJECT, SERVICE, is_stopped};
+use orch_project::record::{self, Record, VolumeOptions};
+use orch_project::translate::{Objects, ServiceFacts};
 
 use super::history;
-use crate::control::confinement::host_names;
-use crate::ids::FileId;
+use crate::base::ids::FileId;
+use crate::control::networking::confinement::host_names;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::token::{owner_of_file, stack_of};
 use crate::objects::{
-    Content, FileKind, FileSpec, Labels, Level, Meta, Service, Stack, StackPlan, StoredFile,
+    Content, FileKind, FileSpec, Labels, Meta, Service, Stack, StackPlan, StoredFile,
 };
-use crate::orchestrate::replica_slots;
 use crate::store::{State, Tx};
+use crate::tasks::orchestrate::replica_slots;
 
 /// The volumes of further slots are recorded only once their tasks have a node.
 pub(super) const PREDICTED_SLOTS: usize = 256;
@@ -89,8 +89,7 @@ fn has_record(state: &State, name: &str) -> bool {
     let mut projects = state
         .stack_services(name)
         .filter_map(|service| service.spec.task.container.labels.get(PROJECT));
-    state.level() >= Level::SIXTH
-        && (state.stack_by_name(name).is_some() || projects.any(|project| project == name))
+    state.stack_by_name(name).is_some() || projects.any(|project| project == name)
 }
 
 fn stored_stack(state: &State, name: &str) -> Stack {

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use orch_common::labels::endpoint::OPTION_PREFIX;
 use orch_common::labels::files::{FILES_MODE, FILES_SYNC};
 use orch_common::labels::http::PREFIX;
-use orch_stack::labels::{OF_IMAGE, is_stopped};
+use orch_project::labels::{OF_IMAGE, is_stopped};
 
-use crate::control::confinement::is_for_proxy;
+use crate::control::networking::confinement::is_for_proxy;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::files::FilesMode;
 use crate::objects::{FileKind, FileMount, Labels, Service, ServiceSpec, TaskSpec};
-use crate::references::check_networks;
 use crate::store::State;
+use crate::tasks::references::check_networks;
 
 /// The spec that rolls a service back to `old`, or the reason why there is none.
 pub(super) fn spec(

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_stack::graph::Graph;
-use orch_stack::history::{Origin, Outcome};
-use orch_stack::labels::ONE_OFF;
-use orch_stack::request::{Deployment, Operation, Request, Verb};
+use orch_project::graph::Graph;
+use orch_project::history::{Origin, Outcome};
+use orch_project::labels::ONE_OFF;
+use orch_project::request::{Deployment, Operation, Request, Verb};
 
 use super::history::{RESTORABLE, is_one_shot, restores_alike};
 use super::{Submission, current_stack, failed_job, restored};
 use crate::control::{Actor, ControlError};
-use crate::http::routes::locations;
+use crate::networking::http::routes::locations;
 use crate::objects::stack::PlannedService;
 use crate::objects::{HistoryEntry, Service, ServiceSpec};
 use crate::store::State;

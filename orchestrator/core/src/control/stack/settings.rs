@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use orch_stack::labels::{FLAG, ONE_OFF};
-use orch_stack::record::Record;
-use orch_stack::request::{Operation, Request, Verb};
+use orch_project::labels::{FLAG, ONE_OFF};
+use orch_project::record::Record;
+use orch_project::request::{Operation, Request, Verb};
 
 use super::record::{current_stack, store};
 use crate::objects::stack::PlannedService;

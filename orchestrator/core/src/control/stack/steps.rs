@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use orch_stack::Names;
-use orch_stack::labels::{HOME_SUFFIX, StopSwitch};
-use orch_stack::plan::{Action, Effect, Kind, StepState};
-use orch_stack::readiness::{Baseline, Failure, TaskView};
-use orch_stack::record::Removed;
-use orch_stack::request::Verb;
+use orch_project::Names;
+use orch_project::labels::{HOME_SUFFIX, StopSwitch};
+use orch_project::plan::{Action, Effect, Kind, StepState};
+use orch_project::readiness::{Baseline, Failure, TaskView};
+use orch_project::record::Removed;
+use orch_project::request::Verb;
 
 use super::record::{self, current_stack, record_changes};
 use super::{data, failed_job, history, restored, teardown};
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
 use crate::control::command::run_unrecorded;
-use crate::control::file::is_restorable;
+use crate::control::services::file::is_restorable;
 use crate::control::{Actor, Command, ControlError, is_unchanged, update_service};
 use crate::objects::service::{ServiceMode, UpdateStatus};
 use crate::objects::stack::PlannedService;
@@ -21,11 +21,11 @@ use crate::objects::{
     FileKind, ImageRef, PlanInput, RegistryCredentials, Service, ServiceSpec, StackPlan, Task,
     TaskSpec,
 };
-use crate::orchestrate::{self, cron, service_view};
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::DesiredState;
+use crate::tasks::orchestrate::{self, cron, service_view};
+use crate::tasks::task_state::DesiredState;
 
-/// The arguments of [`orch_stack::plan::Plan::begin`].
+/// The arguments of [`orch_project::plan::Plan::begin`].
 #[derive(Debug, Default)]
 pub(super) struct Begun {
     pub effect: Option<Effect>,

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use orch_stack::Names;
-use orch_stack::record::{OwnedVolume, Record};
-use orch_stack::teardown::{Shared, has_project_name};
+use orch_project::Names;
+use orch_project::record::{OwnedVolume, Record};
+use orch_project::teardown::{Shared, has_project_name};
 
-use crate::artifacts;
 use crate::objects::artifact::Digest;
 use crate::objects::token::stack_of;
 use crate::objects::{ImageRef, Stack};
 use crate::store::{ObjectKey, State, Tx};
-use crate::volume_lifecycle::users_by_volume;
+use crate::tasks::artifacts;
+use crate::volumes::volume_lifecycle::users_by_volume;
 
 /// The volumes and images of a project that others have too, even if those are down now.
 pub fn shared(state: &State, stack: &Stack) -> Shared {

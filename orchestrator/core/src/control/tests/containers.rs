@@ -94,12 +94,12 @@ fn task_whose_node_reports_a_name_as_its_container_has_none() {
 
 #[test]
 fn dockers_api_finds_what_compose_prints_unless_that_could_mean_something_else() {
-    use orch_stack::labels::{ONE_OFF, PROJECT, RUN_NAME};
+    use orch_project::labels::{ONE_OFF, PROJECT, RUN_NAME};
 
     let (mut bench, _) = with_web();
     let mut run = |service: &str, name: &str, digits: &str| {
         let labels = [(ONE_OFF, "True"), (RUN_NAME, name)];
-        let mut spec = crate::fixture::with_labels(service_spec(service, 1), &labels);
+        let mut spec = crate::testing::fixture::with_labels(service_spec(service, 1), &labels);
         let labels = &mut spec.task.container.labels;
         labels.insert(PROJECT.to_owned(), "shop".to_owned());
         let id = bench.create(spec);

@@ -3,7 +3,7 @@
 use orch_units::{Blob, Digest};
 
 use super::*;
-use crate::ids::TokenId;
+use crate::base::ids::TokenId;
 use crate::objects::artifact::Platform;
 use crate::objects::token::{Grants, Rights, Role};
 use crate::objects::{Labels, Meta, ServiceSpec, Token};

@@ -1,38 +1,14 @@
-//! Tests of encrypted networks: the level that they need, the swarm's default, the switch, the
+//! Tests of encrypted networks: the swarm's default, the switch, the
 //! nodes' keys, and the warnings about hosts.
 
 use super::*;
-use crate::fixture::encryption::{changing, faulty, spec_with_option, tested, untested};
-use crate::fixture::{init, underlay};
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
 use crate::objects::NetworkSpec;
 use crate::objects::encryption::{Encryption, EncryptionReport, NodeEncryption, Stage};
-use crate::objects::node::NodeDescription;
 use crate::objects::options::cluster::ENCRYPT_NETWORKS;
 use crate::store::State;
-
-/// The node with this index opens a session, with an orchd of this level.
-fn connect(bench: &mut Bench, index: u8, level: u32) -> Result<(), ControlError> {
-    let id = bench.node(index.into());
-    let description = NodeDescription {
-        hostname: format!("n{}", index + 1),
-        orchd: format!("0.{level}.0"),
-        level: Level(level),
-        ..NodeDescription::default()
-    };
-    bench.write(|tx| open_session(tx, &id, description, underlay(index)))?;
-    bench.step();
-    Ok(())
-}
-
-/// A cluster whose nodes have these levels.
-fn with_levels(levels: &[u32]) -> Bench {
-    let mut bench = Bench::with_nodes(u8::try_from(levels.len()).unwrap());
-    for (index, level) in (0..).zip(levels) {
-        connect(&mut bench, index, *level).unwrap();
-    }
-    bench
-}
+use crate::testing::fixture::encryption::{changing, faulty, spec_with_option, tested, untested};
+use crate::testing::fixture::{init, underlay};
 
 fn ask(bench: &mut Bench, command: Command) -> Result<Option<String>, ControlError> {
     bench.write(|tx| run(tx, command, &Group::default()))
@@ -88,84 +64,9 @@ fn with_tunnels(nodes: u8) -> (Bench, NetworkId) {
     (bench, id)
 }
 
-/// Checks that each way to ask for encryption is refused because of the node `n2`, and accepted
-/// after its upgrade.
-fn assert_refused_until_upgrade(mut bench: Bench) {
-    let id = bench.network("front", None);
-    bench.report_tested_tunnels();
-    let commands = |bench: &Bench| {
-        let switch = |step| Command::SwitchEncryption {
-            id: id.clone(),
-            step,
-        };
-        [
-            creation(spec_with_option("bare", "")),
-            creation(spec_with_option("true", "true")),
-            switch(Switch::Prepare),
-            switch(Switch::On),
-            new_default(bench),
-        ]
-    };
-    for command in commands(&bench) {
-        let refused = ask(&mut bench, command.clone()).unwrap_err();
-        assert_eq!(
-            refused.to_string(),
-            "an encrypted network needs orchd 0.3.0 on every node; n2 has 0.2.0",
-            "{command:?}"
-        );
-    }
-    ask(&mut bench, creation(network_spec("plain", None))).unwrap();
-    ask(&mut bench, creation(spec_with_option("false", "false"))).unwrap();
-    connect(&mut bench, 1, 3).unwrap();
-    for command in commands(&bench) {
-        ask(&mut bench, command).unwrap();
-    }
-}
-
-#[test]
-fn encryption_is_refused_while_a_node_is_below_level_3() {
-    assert_refused_until_upgrade(with_levels(&[3, 2, 3]));
-}
-
-#[test]
-fn encryption_is_refused_while_a_node_has_gone_back_below_the_clusters_level() {
-    let mut bench = with_levels(&[3, 3, 3]);
-    connect(&mut bench, 1, 2).unwrap();
-    assert_eq!(bench.state.level(), Level(3));
-    assert_refused_until_upgrade(bench);
-}
-
-#[test]
-fn network_that_the_default_would_encrypt_is_refused_while_a_node_is_below_level_3() {
-    let mut bench = with_levels(&[3, 3]);
-    let command = new_default(&bench);
-    ask(&mut bench, command).unwrap();
-    connect(&mut bench, 1, 2).unwrap();
-    let refused = ask(&mut bench, creation(network_spec("front", None))).unwrap_err();
-    assert!(refused.to_string().ends_with("n2 has 0.2.0"), "{refused}");
-    ask(&mut bench, creation(spec_with_option("front", "false"))).unwrap();
-}
-
-#[test]
-fn node_below_level_3_gets_no_session_while_a_network_is_prepared_or_encrypted() {
-    for step in [Switch::Prepare, Switch::On] {
-        let (mut bench, id) = with_tunnels(2);
-        bench.switch(&id, step).unwrap();
-        assert_eq!(
-            connect(&mut bench, 1, 2).unwrap_err().to_string(),
-            "orchd on n2 would send the encrypted network front in plain text: install orchd \
-             0.3.0 or later there",
-            "{step:?}"
-        );
-        connect(&mut bench, 1, 3).unwrap();
-        bench.write(|tx| remove_network(tx, &id)).unwrap();
-        connect(&mut bench, 1, 2).unwrap();
-    }
-}
-
 #[test]
 fn swarms_default_encrypts_new_networks_unless_their_option_says_false() {
-    let mut bench = with_levels(&[3]);
+    let mut bench = Bench::with_nodes(1);
     bench.network("earlier", None);
     let command = new_default(&bench);
     ask(&mut bench, command).unwrap();
@@ -266,7 +167,9 @@ fn numbers_of_nodes_are_unique_and_stay_when_keys_change_and_other_nodes_go() {
     let gone = bench.node(2);
     bench.write(|tx| remove_node(tx, &gone, true)).unwrap();
     // The number 1 is free now, but each node keeps its number.
-    connect(&mut bench, 0, 3).unwrap();
+    bench
+        .connect(0, crate::cluster::level::Level::CURRENT)
+        .unwrap();
     bench.report_tunnel(0, Some(tested(10))).unwrap();
     bench.report_tunnel(1, Some(faulty(1))).unwrap();
     bench.report_tunnel(3, Some(tested(3))).unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::ids::{FileId, ServiceId};
+use crate::base::ids::{FileId, ServiceId};
 use crate::objects::network::REPLACES;
 use crate::objects::service::{ServiceMode, UpdateConfig};
 use crate::objects::{Content, FileKind, FileMount, FileSpec, Labels};

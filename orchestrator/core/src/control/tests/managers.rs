@@ -1,10 +1,12 @@
 //! Tests of nodes that become managers, and stop being managers.
 
+use std::net::SocketAddr;
+
 use super::*;
-use crate::fixture::underlay;
-use crate::level::Level;
+use crate::cluster::level::Level;
 use crate::objects::node::NodeDescription;
 use crate::store::State;
+use crate::testing::fixture::underlay;
 
 fn set_role(
     bench: &mut Bench,
@@ -25,6 +27,15 @@ fn serves_as(bench: &Bench, index: usize) -> Role {
     dispatch::assignment(&bench.state, &node).unwrap().role
 }
 
+fn enrollment(raft_id: u64, address: SocketAddr) -> Enrollment {
+    Enrollment {
+        raft_id,
+        address,
+        level: Level::CURRENT,
+        replaces: None,
+    }
+}
+
 /// The members of the raft group are these from now on.
 fn go_on_with(bench: &mut Bench, ids: &[u64]) {
     let dismissed = bench.write(|tx| {
@@ -39,14 +50,14 @@ fn worker_joins_the_raft_group_when_promoted_and_leaves_it_when_demoted() {
     let mut bench = Bench::with_nodes(2);
     let (node, address) = (bench.node(1), "192.0.2.2:2377".parse().unwrap());
     let refused = bench
-        .write(|tx| enroll(tx, &node, (9, address), Level::FIRST))
+        .write(|tx| enroll(tx, &node, enrollment(9, address)))
         .unwrap_err();
     assert!(matches!(refused, ControlError::PermissionDenied(_)));
     set_role(&mut bench, 1, Role::Manager, &group(&[1])).unwrap();
     assert_eq!(serves_as(&bench, 1), Role::Manager);
     assert_eq!(wanted_members(&bench.state), BTreeSet::from([1]));
     bench
-        .write(|tx| enroll(tx, &node, (9, address), Level::FIRST))
+        .write(|tx| enroll(tx, &node, enrollment(9, address)))
         .unwrap();
     assert_eq!(wanted_members(&bench.state), BTreeSet::from([1, 9]));
     set_role(&mut bench, 1, Role::Worker, &group(&[1, 9])).unwrap();
@@ -67,7 +78,7 @@ fn manager_demoted_and_promoted_unnoticed_joins_as_a_new_raft_member() {
     let assignment = |bench: &Bench| dispatch::assignment(&bench.state, &node).unwrap();
     let before = assignment(&bench);
     bench
-        .write(|tx| enroll(tx, &node, (9, address), Level::FIRST))
+        .write(|tx| enroll(tx, &node, enrollment(9, address)))
         .unwrap();
     let since = bench.state.version();
     assert!(!assignment(&bench).disowns(9, since));
@@ -80,9 +91,32 @@ fn manager_demoted_and_promoted_unnoticed_joins_as_a_new_raft_member() {
     set_role(&mut bench, 1, Role::Manager, &group(&[1])).unwrap();
     assert!(assignment(&bench).disowns(9, since));
     bench
-        .write(|tx| enroll(tx, &node, (10, address), Level::FIRST))
+        .write(|tx| enroll(tx, &node, enrollment(10, address)))
         .unwrap();
     assert!(!assignment(&bench).disowns(10, bench.state.version()));
+}
+
+#[test]
+fn enrollment_that_arrives_after_its_retry_replaces_no_voter() {
+    let mut bench = Bench::with_nodes(2);
+    let (node, address) = (bench.node(1), "192.0.2.2:2377".parse().unwrap());
+    set_role(&mut bench, 1, Role::Manager, &group(&[1])).unwrap();
+    let mut ask = |raft_id, replaces| {
+        let request = Enrollment {
+            replaces,
+            ..enrollment(raft_id, address)
+        };
+        let outcome = bench.write(|tx| enroll(tx, &node, request)).unwrap();
+        (outcome, Vec::from_iter(wanted_members(&bench.state)))
+    };
+    assert_eq!(ask(9, None), (EnrollmentOutcome::Enrolled, vec![1, 9]));
+    assert_eq!(ask(8, None), (EnrollmentOutcome::Conflict(9), vec![1, 9]));
+    // A manager that has lost its log, or the response, gives that id up.
+    assert_eq!(ask(10, Some(9)), (EnrollmentOutcome::Enrolled, vec![1, 10]));
+    assert_eq!(
+        ask(11, Some(9)),
+        (EnrollmentOutcome::Conflict(10), vec![1, 10])
+    );
 }
 
 #[test]
@@ -93,7 +127,7 @@ fn last_manager_or_a_manager_needed_for_the_quorum_cannot_be_demoted() {
     set_role(&mut bench, 1, Role::Manager, &group(&[1])).unwrap();
     let (node, address) = (bench.node(1), "192.0.2.2:2377".parse().unwrap());
     bench
-        .write(|tx| enroll(tx, &node, (9, address), Level::FIRST))
+        .write(|tx| enroll(tx, &node, enrollment(9, address)))
         .unwrap();
     let mut alone = group(&[1, 9]);
     alone.active.remove(&1);
@@ -117,7 +151,7 @@ fn force_new_cluster_leaves_one_manager_and_makes_the_others_workers() {
         set_role(&mut bench, index, Role::Manager, &group(&[1])).unwrap();
         let node = bench.node(index);
         bench
-            .write(|tx| enroll(tx, &node, (raft_id, address(2)), Level::FIRST))
+            .write(|tx| enroll(tx, &node, enrollment(raft_id, address(2))))
             .unwrap();
     }
     let node = bench.node(1);
@@ -127,7 +161,7 @@ fn force_new_cluster_leaves_one_manager_and_makes_the_others_workers() {
     assert_eq!(wanted_members(&bench.state), BTreeSet::from([77]));
     let roles = [0, 1, 2].map(|index| serves_as(&bench, index));
     assert_eq!(roles, [Role::Worker, Role::Manager, Role::Worker]);
-    let stranger = crate::ids::NodeId::from_random(99);
+    let stranger = crate::base::ids::NodeId::from_random(99);
     assert!(
         bench
             .write(|tx| force_new_cluster(tx, &stranger, 78, address(9)))

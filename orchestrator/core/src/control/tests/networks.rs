@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
 use crate::objects::task::INTERFACE_SYSCTLS;
 use crate::objects::{ServiceSpec, Task};
 

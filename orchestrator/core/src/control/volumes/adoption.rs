@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::ControlError;
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
+use crate::control::ControlError;
 use crate::objects::lineage::Origin;
 use crate::objects::volume::{CopyStatus, Fate, OldCopy};
 use crate::objects::{Node, Volume};
 use crate::store::State;
-use crate::volume_binding::{Group, unavailability};
+use crate::volumes::volume_binding::{Group, unavailability};
 
 /// The copy on a node that `adopt` takes, with its generation. `None` for data without a marker.
-pub(super) fn copy_to_adopt(
+pub(crate) fn copy_to_adopt(
     volume: &Volume,
     node: &Node,
     chosen: Option<&CopyId>,
@@ -42,7 +42,7 @@ pub(super) fn copy_to_adopt(
 
 /// The copy that a restore on this node has replaced there, if nothing has happened to the volume
 /// since. Adopting it begins a timeline of another origin, so a second `adopt` finds none.
-pub(super) fn replaced_by_restore(volume: &Volume, node: &Node) -> Option<CopyId> {
+pub(crate) fn replaced_by_restore(volume: &Volume, node: &Node) -> Option<CopyId> {
     let (current, lineage) = (volume.current.as_ref()?, volume.lineage()?);
     let is_restored_here = matches!(lineage.timeline.origin, Origin::Restored { .. })
         && lineage.timeline.id == current.id
@@ -59,7 +59,7 @@ pub(super) fn replaced_by_restore(volume: &Volume, node: &Node) -> Option<CopyId
 
 /// Whether `adopt` has nothing to do. While a node has yet to put the current copy in place, its
 /// report shows the former one there, which a repeated command must not take.
-pub(super) fn is_adopted(volume: &Volume, node: &Node, chosen: Option<&CopyId>) -> bool {
+pub(crate) fn is_adopted(volume: &Volume, node: &Node, chosen: Option<&CopyId>) -> bool {
     volume.current.as_ref().is_some_and(|current| {
         let disk = node.disk_volume(&volume.name);
         let reported = disk.and_then(|disk| disk.copy(&current.id));
@@ -77,7 +77,7 @@ pub(super) fn is_adopted(volume: &Volume, node: &Node, chosen: Option<&CopyId>) 
 
 /// The copies of the group's other volumes that are from the same moment as the adopted one, by
 /// volume. Fails if a working group would end up on two nodes.
-pub(super) fn companions(
+pub(crate) fn companions(
     state: &State,
     volume: &Volume,
     node: &Node,

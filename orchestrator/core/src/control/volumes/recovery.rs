@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::manager::wanted_members;
+use crate::control::membership::manager::wanted_members;
 use crate::objects::ServiceSpec;
 use crate::objects::options::volumes::{
     BACKUP, CONSISTENCY, Consistency, RECOVER_AFTER, RECOVER_MAX_LOSS, Recover,
@@ -11,7 +11,7 @@ use crate::store::State;
 
 /// Why a service cannot have automatic recovery. Managers are counted only when it is turned on, so
 /// that a demotion blocks no other change.
-pub(super) fn refusal(
+pub(crate) fn refusal(
     state: &State,
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
@@ -43,7 +43,7 @@ pub(super) fn refusal(
     Some(format!("label {RECOVER_MAX_LOSS} {reason}"))
 }
 
-pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let options = &spec.options().volumes;
     let Some(Recover { max_loss, after }) = options.recover else {
         return Vec::new();

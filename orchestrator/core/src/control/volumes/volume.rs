@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ControlError;
-use crate::ids::{NodeId, ServiceId};
+use crate::base::ids::{NodeId, ServiceId};
+use crate::control::ControlError;
 use crate::objects::mount::MountSource;
 use crate::objects::service::{PublishMode, UpdateOrder};
 use crate::objects::{Node, Service, ServiceSpec, SlotId, Task, VolumeClaim};
-use crate::orchestrate::{self, cron};
-use crate::schedule;
 use crate::store::{State, Tx};
+use crate::tasks::orchestrate::{self, cron};
+use crate::tasks::schedule;
 
 /// A service, and its claims in one slot or in all.
 fn find(
@@ -38,7 +38,7 @@ pub fn accept_volumes(
     id: &ServiceId,
     slot: Option<u64>,
 ) -> Result<(), ControlError> {
-    let has_accepted = crate::volume_lifecycle::accept_without_backup(tx, id, slot);
+    let has_accepted = crate::volumes::volume_lifecycle::accept_without_backup(tx, id, slot);
     let mut claims = match find(tx, id, slot) {
         Err(_) if has_accepted => return Ok(()),
         found => found?.1,
@@ -65,7 +65,7 @@ pub fn revert_volumes(
     node: &NodeId,
 ) -> Result<(), ControlError> {
     let (service, mut claims) = find(tx, id, Some(slot))?;
-    let node = super::node::get(tx, node)?;
+    let node = crate::control::membership::node::get(tx, node)?;
     let mut volumes = claims
         .iter()
         .filter_map(|claim| tx.volume(&claim.key.volume));
@@ -134,7 +134,7 @@ fn revert_group(tx: &mut Tx<'_>, service: &Service, node: &Node) {
 }
 
 /// A warning if the old and the new task of an update or a rollback would write to the same data.
-pub(super) fn two_writers_warning(spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn two_writers_warning(spec: &ServiceSpec) -> Option<String> {
     let mut configs = spec.update.iter().chain(&spec.rollback);
     let mut ports = spec.endpoint.ports.iter();
     // Tasks with a host port always stop first.

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::ControlError;
 use super::adoption::{companions, copy_to_adopt, is_adopted, replaced_by_restore};
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::control::ControlError;
 use crate::objects::lineage::Origin;
 use crate::objects::operation::Request;
 use crate::objects::options::volumes::{POLICY, Policy};
 use crate::objects::volume::{CopyStatus, CurrentCopy, Fate};
 use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
-use crate::orchestrate;
 use crate::store::{ObjectKey, State, Tx};
-use crate::volume_binding::{self, Group};
-use crate::volume_lifecycle::{self, RestoreRequest, clones, recovery};
+use crate::tasks::orchestrate;
+use crate::volumes::volume_binding::{self, Group};
+use crate::volumes::volume_lifecycle::{self, RestoreRequest, clones, recovery};
 
 /// The longest name that a directory can have.
 const MAX_NAME_LEN: usize = 255;
@@ -50,11 +50,11 @@ pub enum VolumeCommand {
     RemoveOldCopies(String),
     /// Removes the record of a volume that no service uses, before its copies are deleted.
     Remove(String),
-    /// Begins a move, backup or restore when the operation before it has ended. Level 5.
+    /// Begins a move, backup or restore when the operation before it has ended.
     Enqueue(Request),
-    /// Reads its default snapshot back. Level 6.
+    /// Reads its default snapshot back.
     Verify(String),
-    /// Copies it to a volume with a `new_name`, when it is idle. Level 6.
+    /// Copies it to a volume with a `new_name`, when it is idle.
     Clone { name: String, new_name: String },
 }
 
@@ -81,7 +81,7 @@ impl VolumeCommand {
 }
 
 /// Runs a command; returns the operation that it has begun.
-pub(super) fn run(tx: &mut Tx<'_>, command: VolumeCommand) -> Result<Option<CopyId>, ControlError> {
+pub(crate) fn run(tx: &mut Tx<'_>, command: VolumeCommand) -> Result<Option<CopyId>, ControlError> {
     match command {
         VolumeCommand::Move { name, to } => {
             volume_lifecycle::begin(tx, &Request::Move { name, to }).map(Some)
@@ -127,7 +127,7 @@ fn check_name(name: &str) -> Result<(), ControlError> {
 }
 
 /// Both become arguments of programs and parts of paths.
-pub(super) fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
+pub(crate) fn check_restore(request: &RestoreRequest) -> Result<(), ControlError> {
     if request.new_name.is_some() && !request.companions.is_empty() {
         let reason = "only a single volume can be restored under another name";
         return Err(ControlError::invalid(reason));
@@ -170,7 +170,10 @@ fn adopt(
 ) -> Result<(), ControlError> {
     track_copies(tx, name);
     volume_lifecycle::abort_stuck(tx, name);
-    let (volume, node) = (find_idle(tx, name)?, super::node::get(tx, node)?);
+    let (volume, node) = (
+        find_idle(tx, name)?,
+        crate::control::membership::node::get(tx, node)?,
+    );
     let copy = copy.or_else(|| replaced_by_restore(&volume, &node));
     if is_adopted(&volume, &node, copy.as_ref()) {
         return Ok(());
@@ -184,7 +187,7 @@ fn adopt(
 }
 
 /// Makes a copy on a node the current one of a single volume.
-pub(super) fn switch_copy(
+pub(crate) fn switch_copy(
     tx: &mut Tx<'_>,
     name: &String,
     node: &Node,
@@ -319,7 +322,7 @@ fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
 
 /// Fails if a service cannot have its volume options. The secret is looked up only if it is new to
 /// the service, so that a removed one blocks no other change.
-pub(super) fn check_volume_options(
+pub(crate) fn check_volume_options(
     state: &State,
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
@@ -337,7 +340,7 @@ pub(super) fn check_volume_options(
 }
 
 /// The same without the secret, which a deployment may be about to create.
-pub(super) fn check_volume_labels(
+pub(crate) fn check_volume_labels(
     state: &State,
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
@@ -354,7 +357,7 @@ pub(super) fn check_volume_labels(
 }
 
 /// Warnings about volume options that do less than they seem to.
-pub(super) fn volume_warnings(spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn volume_warnings(spec: &ServiceSpec) -> Option<String> {
     let options = &spec.options().volumes;
     let mounts = spec.task.container.mounts.iter();
     let mut local = mounts
@@ -375,7 +378,7 @@ pub(super) fn volume_warnings(spec: &ServiceSpec) -> Option<String> {
 }
 
 /// Fails if a node has the current copy of a volume that a service needs.
-pub(super) fn check_removal(state: &State, node: &Node) -> Result<(), ControlError> {
+pub(crate) fn check_removal(state: &State, node: &Node) -> Result<(), ControlError> {
     let mut used = Vec::from_iter(state.volumes_on(&node.id));
     used.retain(|volume| volume.owner() == Some(&node.id) && !volume.users.is_empty());
     let names: Vec<&str> = used.iter().map(|volume| volume.name.as_str()).collect();

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use orch_stack::graph::Condition;
+use orch_project::graph::Condition;
 
 use crate::objects::{Service, Task};
 use crate::store::State;

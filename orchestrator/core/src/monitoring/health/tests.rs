@@ -1,13 +1,13 @@
 //! The condition of services whose tasks start, fail and end.
 
 use super::*;
+use crate::base::ids::ServiceId;
+use crate::cluster::dispatch::TaskReport;
 use crate::control::report_tasks;
-use crate::dispatch::TaskReport;
-use crate::fixture::{Bench, service_spec};
-use crate::ids::ServiceId;
 use crate::objects::ServiceSpec;
 use crate::objects::node::NodeState;
 use crate::objects::task::{RestartCondition, RestartPolicy, TaskStatus};
+use crate::testing::fixture::{Bench, service_spec};
 
 fn running(spec: ServiceSpec) -> (Bench, ServiceId) {
     let mut bench = Bench::with_nodes(1);

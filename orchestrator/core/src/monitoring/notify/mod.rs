@@ -9,11 +9,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::time::Timestamp;
+use crate::monitoring::problems::{Problem, ProblemKey, Severity, Subject};
 use crate::objects::Receiver;
 use crate::objects::receiver::{Delivery, Format, Incident};
-use crate::problems::{Problem, ProblemKey, Severity, Subject};
 use crate::store::Tx;
-use crate::time::Timestamp;
 
 /// A problem has ended when it was absent for this long. By then, a new leader has heard from all
 /// nodes.
@@ -276,11 +276,7 @@ impl Message {
 }
 
 /// Stores a receiver's delivery, unless it was removed, or replaced by one of the same name.
-///
-/// Incidents that an older manager could not read are left out, so the next leader may repeat them.
-pub fn record(tx: &mut Tx<'_>, mut receiver: Receiver) {
-    let incidents = &mut receiver.delivery.incidents;
-    incidents.retain(|incident| incident.key.kind.level() <= tx.level());
+pub fn record(tx: &mut Tx<'_>, receiver: Receiver) {
     let stored = tx.receiver(&receiver.name).map(|stored| stored.meta);
     if let Some(meta) = stored.filter(|meta| meta.created_at == receiver.meta.created_at) {
         tx.put(Receiver { meta, ..receiver });

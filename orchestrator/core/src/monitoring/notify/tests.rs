@@ -1,10 +1,9 @@
 //! An outbox in virtual time.
 
 use super::*;
-use crate::fixture::Bench;
+use crate::monitoring::problems::Kind;
+use crate::objects::Meta;
 use crate::objects::receiver::SecretUrl;
-use crate::objects::{Cluster, Level, Meta};
-use crate::problems::Kind;
 
 struct Leader {
     receiver: Receiver,
@@ -167,40 +166,6 @@ fn flood_of_warnings_is_bounded_and_leaves_room_for_an_outage() {
     let started = message.unwrap().started;
     assert_eq!(started.len(), MAX_TRACKED / 2 + 1);
     assert_eq!(started[0].problem.key.object, "db");
-}
-
-#[test]
-fn incident_is_sent_but_not_stored_while_a_manager_could_not_read_its_kind() {
-    for (level, kind, stored) in [
-        (Level::FIFTH, Kind::NodeUnfit, 1),
-        (Level::FIFTH, Kind::LoopFailing, 0),
-        (Level::SIXTH, Kind::LoopFailing, 1),
-    ] {
-        let mut leader = Leader {
-            kind,
-            ..Leader::new(Format::Json)
-        };
-        assert_eq!(leader.run(100, &["n1"]).len(), 1);
-        let mut bench = Bench::with_nodes(1);
-        let cluster = Cluster {
-            level,
-            ..Cluster::clone(bench.state.cluster().unwrap())
-        };
-        let written = bench.write(|tx| {
-            tx.put(cluster);
-            tx.put(Leader::new(Format::Json).receiver);
-            let meta = tx.receivers().next().unwrap().meta;
-            record(
-                tx,
-                Receiver {
-                    meta,
-                    ..leader.receiver
-                },
-            );
-            Ok(tx.receivers().next().unwrap().delivery.incidents.len())
-        });
-        assert_eq!(written.unwrap(), stored);
-    }
 }
 
 #[test]

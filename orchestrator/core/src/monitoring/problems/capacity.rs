@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Kind, Problem};
-use crate::allocate::AddressBook;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
+use crate::networking::allocate::AddressBook;
 use crate::objects::token::stack_of;
 use crate::store::State;
-use crate::time::Timestamp;
 
 /// Fewer early evictions on a node are the normal state of a full cluster.
 const FREQUENT: usize = 3;

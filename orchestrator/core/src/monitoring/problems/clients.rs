@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use super::service::{active_tasks, live_tasks, of_service};
 use super::{Kind, Problem};
-use crate::http::routes::{self, Route};
-use crate::http::traffic::{self, Counts};
+use crate::base::time::Timestamp;
+use crate::networking::http::routes::{self, Route};
+use crate::networking::http::traffic::{self, Counts};
+use crate::networking::primary;
 use crate::objects::net::Protocol;
 use crate::objects::options::http::Location;
 use crate::objects::token::stack_of;
 use crate::objects::{Service, Task};
-use crate::primary;
 use crate::store::State;
-use crate::time::Timestamp;
 use crate::usage::{Refusal, Reports, RouteSample};
 
 /// How long a new task may take to listen before that is shown.

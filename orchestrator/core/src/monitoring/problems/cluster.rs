@@ -7,21 +7,22 @@ use orch_common::address::is_public;
 use orch_common::labels::cluster::ENCRYPT_NETWORKS;
 
 use super::{Kind, Problem};
+use crate::base::time::Timestamp;
+use crate::cluster::cluster_backup;
 use crate::control::encryption_faults;
-use crate::http::{certificates, status};
+use crate::networking::floating;
+use crate::networking::http::{certificates, status};
 use crate::objects::node::{Availability, NodeState, Role};
 use crate::objects::token::stack_of;
 use crate::objects::{Node, Token};
 use crate::store::State;
-use crate::time::Timestamp;
 use crate::usage::Reports;
-use crate::{cluster_backup, floating};
 
 const DAY: Duration = Duration::from_hours(24);
 const FILLING_PERCENT: u64 = 90;
 
 /// The problems of a node, without those of its encrypted tunnel.
-pub fn of_node(node: &Node, reports: &Reports) -> Vec<Problem> {
+pub fn of_node(state: &State, node: &Node, reports: &Reports) -> Vec<Problem> {
     let name = node.name();
     let outage = match node.current_fault() {
         Some(unfit) => Some(Problem::new(Kind::NodeUnfit, name, &unfit.cause)),
@@ -37,6 +38,7 @@ pub fn of_node(node: &Node, reports: &Reports) -> Vec<Problem> {
     let refusal = node.certificate_refusal.as_ref();
     let found = [
         outage.map(|outage| outage.after_minutes(minutes)),
+        of_version(state, node),
         of_disk(node, reports),
         refusal.map(|refusal| Problem::new(Kind::CertificateNotRenewed, name, refusal)),
         of_loops(node, reports),
@@ -66,6 +68,20 @@ fn of_tables(node: &Node, reports: &Reports) -> Option<Problem> {
     }
     let detail = Vec::from_iter(tables.iter().map(ToString::to_string)).join("; ");
     Some(Problem::new(Kind::TableFilling, node.name(), detail))
+}
+
+/// A node that has missed an upgrade.
+fn of_version(state: &State, node: &Node) -> Option<Problem> {
+    let host = node.description.as_ref()?;
+    if !node.may_serve() || !node.is_below(state.level()) {
+        return None;
+    }
+    let detail = format!(
+        "it has orchd {}, so it keeps its tasks and gets no new ones: upgrade it with \"orchctl \
+         node add --upgrade\"",
+        host.orchd
+    );
+    Some(Problem::new(Kind::NodeOutdated, node.name(), &detail).after_minutes(1))
 }
 
 fn of_disk(node: &Node, reports: &Reports) -> Option<Problem> {

@@ -15,10 +15,10 @@ mod updates;
 
 use std::time::Duration;
 
+use crate::base::time::Timestamp;
 pub use crate::objects::problem::{Kind, ProblemKey, Severity, Subject};
 use crate::objects::token::Scope;
 use crate::store::State;
-use crate::time::Timestamp;
 use crate::usage::Reports;
 pub use clients::Clients;
 pub use cluster::of_node;
@@ -103,7 +103,7 @@ pub fn all(state: &State, reports: &Reports, now: Timestamp) -> Vec<Problem> {
         all.extend(updates::of_stack(state, &stack.name, now));
         all.extend(updates::of_restore(state, stack));
     }
-    all.extend(state.nodes().flat_map(|node| of_node(node, reports)));
+    all.extend(state.nodes().flat_map(|node| of_node(state, node, reports)));
     all.extend(capacity::of_memory(state, now));
     all.extend(capacity::of_addresses(state));
     all.extend(cluster::of_networking(state));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Kind, Problem};
+use crate::networking::primary::{self, claimants, describe, is_confirmed};
 use crate::objects::{Service, Task};
-use crate::primary::{self, claimants, describe, is_confirmed};
 use crate::store::State;
 
 /// The most tasks that a problem names.

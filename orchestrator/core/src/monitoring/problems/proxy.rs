@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{Kind, Problem};
-use crate::http::status;
+use crate::base::time::Timestamp;
+use crate::networking::http::status;
 use crate::objects::Service;
 use crate::objects::options::http::NAME;
 use crate::store::State;
-use crate::time::Timestamp;
 use crate::usage::Reports;
 
 const DAY: Duration = Duration::from_hours(24);

@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Kind, Problem, updates};
-use crate::health::{Condition, Health, fails_its_check, is_on_lost_node, is_stalled, need};
+use crate::base::time::Timestamp;
+use crate::monitoring::health::{
+    Condition, Health, fails_its_check, is_on_lost_node, is_stalled, need,
+};
 use crate::objects::options::volumes::Policy;
 use crate::objects::token::stack_of;
 use crate::objects::{Cause, Hindrance, Reason, Service, Task, Volume};
-use crate::orchestrate::{hindrance, sleeping_tasks};
 use crate::store::State;
-use crate::task_state::TaskState;
-use crate::time::Timestamp;
-use crate::volume_binding::{describe_switch, switches, unavailability};
-use crate::volume_lifecycle::{backup_deadline, describe_passed_over, recovery_gap};
+use crate::tasks::orchestrate::{hindrance, sleeping_tasks};
+use crate::tasks::task_state::TaskState;
+use crate::volumes::volume_binding::{describe_switch, switches, unavailability};
+use crate::volumes::volume_lifecycle::{backup_deadline, describe_passed_over, recovery_gap};
 
 /// How long a task may take to come up. Large images and migrations need minutes.
 const START_TIMEOUT: Duration = Duration::from_mins(10);

@@ -6,10 +6,8 @@ mod outages;
 use std::sync::Arc;
 
 use super::*;
+use crate::base::ids::{ServiceId, TokenId};
 use crate::control::remove_service;
-use crate::fixture::faults::with_volume;
-use crate::fixture::{Bench, service_spec, with_labels};
-use crate::ids::{ServiceId, TokenId};
 use crate::objects::artifact::Digest;
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::options::{update::CANARY, volumes::POLICY};
@@ -17,7 +15,9 @@ use crate::objects::service::ServiceMode;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::{Rights, Role, STACK};
 use crate::objects::{Cause, Meta, Task, Token, Volume};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{Bench, service_spec, with_labels};
 use crate::usage::{Fill, FullTable, NodeSample, Report};
 
 fn found(bench: &Bench) -> Vec<Problem> {
@@ -246,7 +246,7 @@ fn scheduled_job_has_failed_until_a_run_succeeds() {
         max_attempts: 0,
         window: None,
     });
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let id = bench.create(spec);
     bench.run_for(60);
     for end in [TaskState::Failed, TaskState::Complete] {

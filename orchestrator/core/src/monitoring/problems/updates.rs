@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{Kind, Problem};
+use crate::base::time::Timestamp;
 use crate::objects::{Service, Stack};
 use crate::store::State;
-use crate::time::Timestamp;
 
 /// How long a rollback is listed. That outlasts an election.
 const ROLLBACK_NOTICE: Duration = Duration::from_mins(10);

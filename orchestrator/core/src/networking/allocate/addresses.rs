@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
+use crate::base::refusal::ControlError;
 use crate::objects::Network;
 use crate::objects::net::Family;
-use crate::refusal::ControlError;
 use crate::store::{State, TakenAddresses};
 
 /// Why no address can be given.

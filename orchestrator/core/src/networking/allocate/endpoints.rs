@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{AddressBook, fixed, ports, routes};
-use crate::ids::{NetworkId, ServiceId};
+use crate::base::ids::{NetworkId, ServiceId};
+use crate::base::scope::Scope;
 use crate::objects::net::Family;
 use crate::objects::service::{EndpointMode, PortConfig, PublishMode, VirtualIp};
 use crate::objects::{Service, ServiceSpec};
-use crate::scope::Scope;
 use crate::store::{Object, State, Tx};
 
 /// For each service that did not get all addresses and ports that it needs, the reason.

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use super::addresses::{AddressBook, with_prefix};
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
+use crate::base::refusal::ControlError;
 use crate::objects::net::Family;
 use crate::objects::node::NodeState;
 use crate::objects::service::VirtualIp;
 use crate::objects::task::TaskOwner;
 use crate::objects::{Network, Service, ServiceSpec, Task};
-use crate::refusal::ControlError;
 use crate::store::{Object, State, Tx};
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
 
 /// Fails unless the networks of a spec have its fixed addresses for containers.
 pub(crate) fn check_ranges(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {

@@ -25,8 +25,8 @@ pub use subnets::{choose_ranges, free_vni, ipv6_subnet, subnets};
 
 use std::collections::BTreeSet;
 
-use crate::ids::ServiceId;
-use crate::scope::Scope;
+use crate::base::ids::ServiceId;
+use crate::base::scope::Scope;
 use crate::store::Tx;
 
 /// Gives services their addresses and ports, then tasks their addresses. Returns the services that

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
+use crate::base::refusal::ControlError;
 use crate::objects::net::Protocol;
 use crate::objects::service::{PortConfig, PublishMode};
 use crate::objects::{Network, Service, ServiceSpec};
-use crate::refusal::ControlError;
 use crate::store::{State, Tx};
 
 /// The range of published ports that the cluster chooses.

@@ -11,13 +11,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::Alarms;
-use crate::ids::NetworkId;
+use crate::base::alarm::Alarms;
+use crate::base::ids::NetworkId;
+use crate::base::scope::Scope;
+use crate::base::time::Timestamp;
 use crate::objects::service::RetiredAddress;
 use crate::objects::{Service, Task};
-use crate::scope::Scope;
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
 
 /// Limit of retired addresses of one service, which keeps the latest: a service whose tasks fail
 /// all the time must not fill the nodes' tables.

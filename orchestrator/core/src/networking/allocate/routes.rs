@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::http::routes::{active, all};
+use crate::networking::http::routes::{active, all};
 use crate::objects::Service;
 use crate::objects::task::TaskOwner;
 use crate::store::{Object, State, Tx};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use super::addresses::{first_host, next_address};
+use crate::base::refusal::ControlError;
 use crate::objects::net::{Family, Subnet, Vni, is_any, overlap};
 use crate::objects::network::IpamConfig;
 use crate::objects::{Cluster, NetworkSpec, Node};
-use crate::refusal::ControlError;
 use crate::store::State;
 
 /// A free tunnel identifier: the one after the highest in use, to avoid that of a network that was

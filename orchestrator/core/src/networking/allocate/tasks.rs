@@ -4,14 +4,14 @@ use std::net::IpAddr;
 
 use super::endpoints::Refusals;
 use super::{AddressBook, fixed};
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
+use crate::base::scope::Scope;
 use crate::objects::Cause;
 use crate::objects::task::NetworkAttachment;
 use crate::objects::task::TaskStatus;
 use crate::objects::{Network, Service, Task};
-use crate::scope::Scope;
 use crate::store::Tx;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// Gives every new task its addresses, oldest first.
 pub(super) fn settle(tx: &mut Tx<'_>, scope: &Scope, book: &mut AddressBook, refusals: &Refusals) {

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::allocate::AddressBook;
+use crate::base::ids::{NetworkId, ServiceId};
 use crate::control::{self, AttachRequest};
-use crate::fixture::{Bench, dual_stack_spec, on_network, service_spec};
-use crate::ids::{NetworkId, ServiceId};
-use crate::network::{Family, Protocol};
+use crate::networking::allocate::AddressBook;
+use crate::networking::network::{Family, Protocol};
 use crate::objects::service::{EndpointMode, PortConfig, PublishMode};
 use crate::objects::{Service, ServiceSpec, Task};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::{Bench, dual_stack_spec, on_network, service_spec};
 
 mod automatic_ports;
 mod fixed;

@@ -8,11 +8,11 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::planted::{self, Fault};
 use crate::objects::floating::{AddressReport, Announce, Claim, Obstacle};
 use crate::objects::node::{Availability, NodeState, Role};
-use crate::objects::{FloatingIp, Level, Node};
-use crate::planted::{self, Fault};
+use crate::objects::{FloatingIp, Node};
 use crate::store::{State, Tx};
 
 /// Maximum of nodes that a message names for one reason.
@@ -203,7 +203,7 @@ pub fn is_known_everywhere(state: &State, ip: &FloatingIp) -> bool {
     let mut ready = state
         .nodes()
         .filter(|node| node.status.state == NodeState::Ready);
-    ready.all(|node| report(node, ip).is_some() || node.level() < Level::FOURTH)
+    ready.all(|node| report(node, ip).is_some())
 }
 
 /// A warning if the loss of one manager would stop failover.

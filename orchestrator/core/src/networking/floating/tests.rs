@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use super::*;
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
 use crate::control::{self, AddressCommand, Command, ControlError};
-use crate::fixture::{Bench, network_spec, service_spec, underlay, with_labels};
-use crate::network;
+use crate::networking::network;
 use crate::objects::net::Protocol;
 use crate::objects::service::{PortConfig, PublishMode};
+use crate::testing::fixture::{Bench, network_spec, service_spec, underlay, with_labels};
 
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(203, 0, 113, 50));
 
@@ -29,7 +29,7 @@ fn creation(address: IpAddr, announce: Announce, constraints: &[&str]) -> Addres
 
 /// A manager and two workers that have reported on a new address.
 fn with_address(announce: Announce, obstacle: Option<Obstacle>) -> Bench {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     ask(&mut bench, creation(ADDRESS, announce, &[])).unwrap();
     for node in [2, 1, 0] {
         tell(&mut bench, node, obstacle.clone(), None);
@@ -242,7 +242,7 @@ fn addresses_with_another_meaning_are_refused_in_either_order() {
 
 #[test]
 fn addresses_beyond_the_limit_are_refused() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let mut create = |last| {
         ask(
             &mut bench,
@@ -292,7 +292,7 @@ fn local_ingress_is_refused_where_all_nodes_must_choose_the_same_task() {
             unexpected => panic!("{option}: {unexpected:?}"),
         }
     }
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     create(&mut bench, Tcp, "dsr=false").unwrap();
     let refused = ask(&mut bench, creation(ADDRESS, Route, &[])).unwrap_err();
     assert!(refused.to_string().contains("service web"), "{refused}");

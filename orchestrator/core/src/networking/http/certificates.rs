@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::routes;
+use crate::base::time::Timestamp;
 use crate::objects::http::certificate::{Issued, Issuer, Source};
 use crate::objects::{Certificate, FileKind, HostName};
 use crate::store::{ObjectKey, State, Tx};
-use crate::time::Timestamp;
 
 /// How long the backoff of a name is kept after its route is gone.
 const KEEP_FAILURES: Duration = Duration::from_secs(3600);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{certificates, routes};
-use crate::difference::{Whole, differences};
+use crate::base::difference::{Whole, differences};
 use crate::objects::HostName;
 use crate::objects::http::certificate::KeyPair;
 use crate::objects::http::middleware::Middleware;

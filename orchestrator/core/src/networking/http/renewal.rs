@@ -6,11 +6,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::certificates::{source, wanted};
+use crate::base::refusal::ControlError;
+use crate::base::time::Timestamp;
 use crate::objects::http::certificate::{Failure, Issued, Issuer, Leaf, Order, Source};
 use crate::objects::{Certificate, HostName};
-use crate::refusal::ControlError;
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::refusal::ControlError;
 use crate::objects::options::http::{
     HttpPort, Location, PREFIX, PROXY, group_prefix, traefik_labels,
 };
 use crate::objects::token::stack_of;
 use crate::objects::{Service, ServiceSpec};
-use crate::refusal::ControlError;
 use crate::store::State;
 
 /// The highest priority of a router in `traefik.*` labels. orchd's own routers are above it.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::certificates::{by_host, source};
 use super::routes::{self, Route};
-use crate::network::{is_on_down_node, translates_ipv6};
+use crate::base::time::Timestamp;
+use crate::networking::network::{is_on_down_node, translates_ipv6};
 use crate::objects::http::certificate::Issuer;
-use crate::objects::{Certificate, HostName, Level, Service};
+use crate::objects::{Certificate, HostName, Service};
 use crate::store::State;
-use crate::time::Timestamp;
 
 /// How long before its expiry a certificate from a secret is a problem, at most.
 const NOTICE: Duration = Duration::from_secs(14 * 86_400);
@@ -99,9 +99,7 @@ pub fn needs_new_tasks(state: &State) -> bool {
 /// Why the proxy does not see the addresses of IPv6 clients, and what to do.
 pub fn ipv6_problem(state: &State) -> Option<String> {
     let network = &state.proxy_network()?.spec;
-    let remedy = if !network.ipv6 && state.level() < Level::SIXTH {
-        "Upgrade all nodes to 0.6.0, then run \"orchctl http enable\""
-    } else if !network.ipv6 && network.mtu.is_some_and(|mtu| mtu < 1280) {
+    let remedy = if !network.ipv6 && network.mtu.is_some_and(|mtu| mtu < 1280) {
         "Its network needs an MTU of at least 1280"
     } else if !network.ipv6 || needs_new_tasks(state) {
         "Run \"orchctl http enable\", which replaces the proxies one by one"

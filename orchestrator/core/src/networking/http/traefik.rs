@@ -13,7 +13,7 @@ use super::middlewares::Middlewares;
 use super::proxy::{CHALLENGE_PATH, ENCODED_SLASH_PATH, ProxyConfig, ProxyRoute};
 use super::routes::MAX_LABEL_PRIORITY;
 use super::traffic::{Counters, Counts};
-use crate::network::{Frontend, Pool};
+use crate::networking::network::{Frontend, Pool};
 use crate::objects::net::Gateway;
 use crate::objects::options::http::Balancer;
 use crate::objects::{HostName, Task};

@@ -28,15 +28,15 @@ use pools::{pool, siblings};
 use super::{
     Backend, DesiredNetwork, Family, Frontend, OverlayNetwork, Pool, Protocol, Sources, Vni,
 };
-use crate::ids::{NetworkId, NodeId, ServiceId};
+use crate::base::ids::{NetworkId, NodeId, ServiceId};
+use crate::base::planted::{self, Fault};
 use crate::objects::options::balancing::Locality;
 use crate::objects::options::policy::LABELS;
 use crate::objects::service::{EndpointMode, PublishMode};
 use crate::objects::task::{RemovedService, TaskOwner};
 use crate::objects::{EndpointOptions, Network, Service, Task};
-use crate::planted::{self, Fault};
 use crate::store::State;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// States in which a task's host has, or is about to have, its addresses.
 const PLACED: RangeInclusive<TaskState> = TaskState::Preparing..=TaskState::Running;

@@ -31,8 +31,8 @@ pub use groups::{Group, GroupKind};
 pub use names::{Known, reverse_name};
 pub use resolver::{Found, Resolver, SearchList};
 
-use crate::difference::{Whole, differences};
-use crate::ids::NetworkId;
+use crate::base::difference::{Whole, differences};
+use crate::base::ids::NetworkId;
 pub use crate::objects::SleepPhase;
 pub use crate::objects::ban::Until;
 use crate::objects::encryption::{Encryption, HostKeys};

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::{DesiredNetwork, NetworkDifference, Vni, reverse_name};
-use crate::difference::{Differ as _, MapDifference};
+use crate::base::difference::{Differ as _, MapDifference};
 
 type Addresses = BTreeSet<IpAddr>;
 

@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::{Backend, DesiredNetwork, Family, Frontend, Protocol, Vni, desired};
-use crate::allocate;
+use crate::base::ids::{NetworkId, NodeId, ServiceId};
 use crate::control;
-use crate::fixture::{Bench, on_network, service_spec, underlay};
-use crate::ids::{NetworkId, NodeId, ServiceId};
+use crate::networking::allocate;
 use crate::objects::node::NodeState;
 use crate::objects::service::{EndpointMode, PortConfig, PublishMode};
 use crate::objects::{Node, ServiceSpec, Task};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::{Bench, on_network, service_spec, underlay};
 
 /// Two nodes, a network, and a service `Web` of two running tasks on it.
 fn world() -> (Bench, NetworkId, ServiceId) {

@@ -6,13 +6,13 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::FileId;
+use crate::base::ids::FileId;
+use crate::base::time::Timestamp;
 use crate::objects::Meta;
 use crate::objects::file::Content;
 use crate::objects::host_name::HostName;
-use crate::time::Timestamp;
 
-/// A certificate that the cluster keeps current. Level 5.
+/// A certificate that the cluster keeps current.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// Its name.
@@ -92,7 +92,7 @@ pub struct Issued {
     pub check_at: Option<Timestamp>,
     /// Whether it has expired. This is stored because assignments depend only on the state.
     pub is_expired: bool,
-    /// Set once the leader has reached the proxy by its name. Managers before 0.6 drop it.
+    /// Set once the leader has reached the proxy by its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name_check: Option<NameCheck>,
 }

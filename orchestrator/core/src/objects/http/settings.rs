@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::certificate::KeyPair;
 use super::middleware::Middleware;
-use crate::ids::{ClusterId, NetworkId};
+use crate::base::ids::{ClusterId, NetworkId};
 use crate::objects::Meta;
 use crate::objects::file::Content;
 
-/// The settings. They outlast `http disable`, so that accounts and CAs are not lost. Level 5.
+/// The settings. They outlast `http disable`, so that accounts and CAs are not lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpSettings {
     /// The cluster.
@@ -25,7 +25,7 @@ pub struct HttpSettings {
     pub acme: Option<AcmeSettings>,
     /// The account there, once the leader has created it.
     pub account: Option<AcmeAccount>,
-    /// Its predecessor, which the leader deactivates before it creates the next one. Level 6.
+    /// Its predecessor, which the leader deactivates before it creates the next one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retired_account: Option<AcmeAccount>,
     /// The middlewares that labels can name.

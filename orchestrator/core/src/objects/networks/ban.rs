@@ -3,13 +3,13 @@
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::base::time::Timestamp;
 use crate::objects::Meta;
-use crate::time::Timestamp;
 
 /// The owner of a ban that was added without one.
 pub const MANUAL: &str = "manual";
 
-/// A ban of a range of clients. Level 4.
+/// A ban of a range of clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ban {
     /// The clients.
@@ -21,7 +21,7 @@ pub struct Ban {
     /// The user's note.
     pub reason: String,
     /// Empty if [`MANUAL`] is the only owner. `until` and `reason` are those of the owner whose ban
-    /// lasts longest. Level 5.
+    /// lasts longest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owners: Vec<BanOwner>,
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 use crate::objects::Meta;
 use crate::objects::options::Parsed;
 use crate::objects::options::constraint::Constraints;

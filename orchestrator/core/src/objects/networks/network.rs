@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use orch_common::labels::address::RESERVED;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
 use crate::objects::encryption::{EncryptedOption, Encryption};
 use crate::objects::net::{Family, Subnet, Vni};
 use crate::objects::{Labels, Meta};

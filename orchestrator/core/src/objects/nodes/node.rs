@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use orch_common::labels::node::PUBLIC_ADDRESS;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::objects::Level;
 use crate::objects::ca::Fingerprint;
 use crate::objects::disk::{DiskVolume, DiskVolumes};
@@ -15,7 +16,6 @@ use crate::objects::floating::AddressReports;
 use crate::objects::net::Protocol;
 use crate::objects::options::Parsed;
 use crate::objects::{GenericResources, HostRanges, Labels, Meta, NodeOptions, VolumeMark};
-use crate::time::Timestamp;
 
 /// A host of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,10 +156,9 @@ impl Node {
         self.spec.role == Role::Worker && self.serves_as() == Role::Manager
     }
 
-    /// The level of its orchd; the lowest one before its first report.
-    pub fn level(&self) -> Level {
-        let description = self.description.as_ref();
-        description.map_or(Level::FIRST, |description| description.level)
+    /// Whether it has reported an orchd below this level.
+    pub fn is_below(&self, level: Level) -> bool {
+        self.description.iter().any(|known| known.level < level)
     }
 
     /// Whether it takes new tasks.
@@ -213,9 +212,11 @@ impl Node {
         self.description.as_ref()?.copies.get(name)
     }
 
-    /// Whether its orchd reports the copies in its volumes.
+    /// Whether its last report lists the copies in its volumes.
     pub fn reports_copies(&self) -> bool {
-        self.level() >= Level::FIFTH
+        self.description
+            .iter()
+            .any(|known| !known.has_unknown_copies)
     }
 
     /// See [`NodeDescription::has_stale_volumes`].
@@ -337,7 +338,7 @@ pub struct NodeDescription {
     pub engine_labels: Labels,
     /// Plugins of the engine as (type, name).
     pub plugins: Vec<(String, String)>,
-    /// The runtimes that its engine is configured with. Level 6.
+    /// The runtimes that its engine is configured with.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub runtimes: BTreeSet<String>,
     /// Further resources that its operator declares.
@@ -348,29 +349,25 @@ pub struct NodeDescription {
     pub allows_privileges: bool,
     /// The address for its tunnel packets.
     pub data_path_address: Option<IpAddr>,
-    /// Largest IP packet, in bytes, that the device with this address takes. Older nodes do not
-    /// report it.
+    /// Largest IP packet, in bytes, that the device with this address takes.
     #[serde(default)]
     pub packet_bytes: Option<u32>,
     /// Behind one-to-one NAT: the address of its interface, to which the data path address is
     /// translated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub private_address: Option<IpAddr>,
-    /// The issuer of its certificate, and the roots that it trusts. Older nodes do not report it.
+    /// The issuer of its certificate, and the roots that it trusts.
     #[serde(default)]
     pub tls: Option<TlsInfo>,
     /// Address ranges that it uses outside of the cluster.
     #[serde(default)]
     pub ranges: HostRanges,
-    /// The addresses under which other hosts may see it and its tasks, the most likely first. Older
-    /// nodes do not report them.
+    /// The addresses under which other hosts may see it and its tasks, the most likely first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// Version of its orchd; empty for the first release, which does not report it.
-    #[serde(default)]
+    /// Version of its orchd.
     pub orchd: String,
     /// The level of its orchd.
-    #[serde(default)]
     pub level: Level,
     /// Named volumes that only its engine has.
     #[serde(default)]
@@ -393,6 +390,9 @@ pub struct NodeDescription {
     /// Set by a restore of the cluster, until the host reports its volumes again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stale_volumes: bool,
+    /// Set by the store's migration if the report could not list `copies`, until the next one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unknown_copies: bool,
     /// What distinguishes it from a copy of it.
     #[serde(default)]
     pub host: HostIdentity,
@@ -436,14 +436,6 @@ impl NodeDescription {
     pub fn has_volume(&self, name: &str) -> bool {
         self.volumes.contains(name) || self.more_volumes.contains(&VolumeMark::of(name))
     }
-
-    /// Version of its orchd.
-    pub fn orchd_version(&self) -> &str {
-        match self.orchd.as_str() {
-            "" => "0.1.0",
-            version => version,
-        }
-    }
 }
 
 /// The issuer of a node's certificate, and the roots that the node trusts.
@@ -453,8 +445,7 @@ pub struct TlsInfo {
     pub issuer: Option<Fingerprint>,
     /// The roots that it trusts, the latest last.
     pub roots: Vec<Fingerprint>,
-    /// Its public key. A certificate for an earlier key is worth nothing once it has ended. Older
-    /// nodes do not report it.
+    /// Its public key. A certificate for an earlier key is worth nothing once it has ended.
     #[serde(default)]
     pub key: Option<Fingerprint>,
 }

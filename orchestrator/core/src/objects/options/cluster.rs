@@ -46,7 +46,6 @@ impl Default for ClusterOptions {
 impl Parse for ClusterOptions {
     type Source = Labels;
 
-    /// An option that must not be ignored needs a feature level, so this orchd knows it.
     fn parse(labels: &Labels, errors: &mut Errors) -> Self {
         let mut options = Self::default();
         for (label, value) in options_of(labels) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 pub use orch_common::labels::cron::{CRON, OVERLAP, WINDOW, ZONE};
 
 use super::{Labels, OptionError};
+use crate::base::time::Timestamp;
 use crate::objects::timetable::{Timetable, Zone};
-use crate::time::Timestamp;
 
 pub(super) const LABELS: [&str; 4] = [CRON, ZONE, OVERLAP, WINDOW];
 

@@ -283,16 +283,6 @@ fn parse_bindings(value: &str) -> Result<Bindings, &'static str> {
     Ok(bindings)
 }
 
-/// Whether a label has addresses of a port in a form that an orchd below level 6 cannot parse.
-pub(crate) fn has_address_list(labels: &Labels) -> bool {
-    labels.iter().any(|(label, value)| {
-        let key = label.strip_prefix(OPTION_PREFIX).and_then(parse_port_key);
-        matches!(key, Some((_, "address")))
-            && value.parse::<IpAddr>().is_err()
-            && Bindings::parse(value).is_some()
-    })
-}
-
 fn parse_ranges(value: &str) -> Result<BTreeSet<IpNet>, &'static str> {
     const RIGHT: &str = "a list such as 10.0.0.0/8,192.0.2.7,2001:db8::/32 (no host bits set)";
     value

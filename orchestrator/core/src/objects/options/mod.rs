@@ -32,7 +32,6 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::Labels;
-use crate::time::is_basic_duration;
 use cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
 use constraint::InvalidConstraint;
 use container::{
@@ -199,22 +198,4 @@ fn parse_option_time(value: &str) -> Result<Duration, &'static str> {
     orch_units::parse_duration(value)
         .filter(|span| *span <= MAX)
         .ok_or(RIGHT)
-}
-
-/// Whether an option has a duration or size in a form that an orchd below level 4 cannot parse.
-pub(crate) fn has_extended_units(labels: &Labels) -> bool {
-    options_of(labels).any(|(label, value)| match label.as_str() {
-        HOST_LOSS_DELAY
-        | cron::WINDOW
-        | endpoint::DRAIN
-        | endpoint::RETIRED
-        | update::PROGRESS_DEADLINE => {
-            orch_units::parse_duration(value).is_some() && !is_basic_duration(value)
-        }
-        SHM_SIZE => {
-            let size = value.trim();
-            orch_units::parse_size(size).is_some() && size.contains([' ', 't', 'T', 'p', 'P'])
-        }
-        _ => false,
-    })
 }

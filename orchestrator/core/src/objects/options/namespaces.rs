@@ -9,7 +9,7 @@ pub use orch_common::labels::namespace::{
     CGROUP, HOST, IPC, NETWORK, PID, PREFIX, SERVICE_PREFIX, SHAREABLE, USER, UTS,
 };
 
-use super::{Labels, OptionError};
+use super::OptionError;
 
 /// The namespaces of a container. By default, it has its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,11 +59,6 @@ fn service_name(value: &str) -> Option<String> {
     let name = value.strip_prefix(SERVICE_PREFIX)?;
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     (!name.is_empty() && name.bytes().all(is_valid)).then(|| name.to_owned())
-}
-
-/// Whether one of a container's labels is about its namespaces.
-pub(crate) fn has_options(labels: &Labels) -> bool {
-    labels.keys().any(|label| label.starts_with(PREFIX))
 }
 
 impl Namespaces {

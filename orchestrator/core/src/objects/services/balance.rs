@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
+use crate::base::time::Timestamp;
 use crate::objects::SlotId;
-use crate::time::Timestamp;
 
 /// Whether tasks of a service are being moved, or will be.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct Balance {
     /// When rebalancing begins by itself, because these hosts have changed.
     pub due: Option<Timestamp>,
     /// The slots that were moved because of memory. That happens once, so that a task that leaks
-    /// does not move from node to node. Level 4.
+    /// does not move from node to node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub moved: BTreeSet<SlotId>,
 }

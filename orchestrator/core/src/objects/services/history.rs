@@ -1,11 +1,11 @@
-//! The past deployments of a Compose project. Level 6.
+//! The past deployments of a Compose project.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_stack::history::{Change, Origin, Outcome};
+use orch_project::history::{Change, Origin, Outcome};
 use serde::{Deserialize, Serialize};
 
-use crate::ids::PlanId;
+use crate::base::ids::PlanId;
 use crate::objects::{Meta, ServiceSpec};
 
 /// Identifies a [`HistoryEntry`].

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::objects::SlotId;
-use crate::time::Timestamp;
 
 /// One run of a job, and which slots of it are done. This is stored here because tasks are deleted,
 /// and finished work must not be repeated.
@@ -53,7 +53,7 @@ pub enum Hindrance {
     NoLeader,
     /// The job is global, and no host could take a task.
     NoHost,
-    /// A restore kept its project stopped. Level 6.
+    /// A restore kept its project stopped.
     Restore,
 }
 

@@ -1,12 +1,12 @@
-//! The backups and restores of a whole project. All are of level 6.
+//! The backups and restores of a whole project.
 
 use std::collections::BTreeMap;
 
-use orch_stack::Names;
-use orch_stack::history::Origin;
+use orch_project::Names;
+use orch_project::history::Origin;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
 use crate::objects::ServiceSpec;
 use crate::objects::backups::ProjectStamp;
 

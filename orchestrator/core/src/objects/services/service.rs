@@ -7,7 +7,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{NetworkId, ServiceId, TaskId};
+use crate::base::ids::{NetworkId, ServiceId, TaskId};
+use crate::base::time::Timestamp;
 use crate::objects::net::Protocol;
 use crate::objects::options::Parsed;
 use crate::objects::options::endpoint::rest_of_addresses;
@@ -15,7 +16,6 @@ pub use crate::objects::ports::{EndpointMode, EndpointSpec, PortConfig, PublishM
 use crate::objects::task::{NetworkAttachmentConfig, TaskSpec};
 use crate::objects::token::Rights;
 use crate::objects::{Balance, JobRun, Meta, RegistryCredentials, Runs, ServiceOptions, Trial};
-use crate::time::Timestamp;
 
 /// A service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,16 +40,16 @@ pub struct Service {
     /// The credentials to pull its image; `None` if each node uses its own, if any.
     #[serde(default)]
     pub credentials: Option<RegistryCredentials>,
-    /// Its scheduled runs, while orchd runs it on a schedule. Level 3.
+    /// Its scheduled runs, while orchd runs it on a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<Runs>,
-    /// Its rebalancing, if that was ever asked for. Level 3.
+    /// Its rebalancing, if that was ever asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<Box<Balance>>,
-    /// Set until a Compose service's new spec has proved itself. Level 6.
+    /// Set until a Compose service's new spec has proved itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trial: Option<Trial>,
-    /// For a sidecar that a deployer has deployed: its rights, which no owner may exceed. Level 6.
+    /// For a sidecar that a deployer has deployed: its rights, which no owner may exceed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployer: Option<Box<Rights>>,
 }
@@ -284,7 +284,7 @@ pub struct Endpoint {
     /// Retired addresses of its tasks, if clients use the addresses of tasks.
     #[serde(default)]
     pub retired: Vec<RetiredAddress>,
-    /// For each port with an HTTP route, the port of the proxy's gateway. Level 5.
+    /// For each port with an HTTP route, the port of the proxy's gateway.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routes: BTreeMap<u16, u16>,
 }
@@ -307,7 +307,7 @@ pub struct VirtualIp {
     pub network: NetworkId,
     /// The address with the prefix length of its subnet (host bits set).
     pub address: IpNet,
-    /// Whether the spec has chosen it, so that the service's task has it too. Level 6.
+    /// Whether the spec has chosen it, so that the service's task has it too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fixed: bool,
 }
@@ -323,7 +323,7 @@ pub struct UpdateStatus {
     pub completed_at: Option<Timestamp>,
     /// A message for users.
     pub message: String,
-    /// Set while only a canary runs the new spec. Level 4.
+    /// Set while only a canary runs the new spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryPhase>,
     /// Why the update was undone, if this is an automatic rollback.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::objects::Meta;
-use crate::time::Timestamp;
 
 /// How long a group may wait in the queue, and how long it may then take to wake.
 pub const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -15,7 +15,7 @@ pub const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
 const SHORTAGE_NOTICE: Duration = Duration::from_mins(30);
 
 /// The state of a stack's services with `orch.sleep.after`, or of one such service outside of
-/// stacks. It is not in their specs, so that versions and rollback targets stay. Level 5.
+/// stacks. It is not in their specs, so that versions and rollback targets stay.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SleepGroup {
     /// The name of the stack, or of the service.
@@ -32,10 +32,10 @@ pub struct SleepGroup {
     pub client: Option<Client>,
     /// Why its last attempt to wake or to fall asleep waits or has failed.
     pub setback: Option<String>,
-    /// When it began to wake, while clients wait for ports that do not listen yet. Level 6.
+    /// When it began to wake, while clients wait for ports that do not listen yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub woke_at: Option<Timestamp>,
-    /// The last times that memory was short for it, the oldest first. An older leader loses them.
+    /// The last times that memory was short for it, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shortages: Vec<Shortage>,
 }

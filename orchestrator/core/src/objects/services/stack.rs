@@ -1,12 +1,12 @@
-//! A Compose project, and the plans of its commands. All are of level 6.
+//! A Compose project, and the plans of its commands.
 
 use std::collections::BTreeMap;
 
-use orch_stack::plan::Plan;
-use orch_stack::record::Record;
+use orch_project::plan::Plan;
+use orch_project::record::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{PlanId, TokenId};
+use crate::base::ids::{PlanId, TokenId};
 use crate::objects::project_data::{DataInput, LastRestore};
 use crate::objects::token::Rights;
 use crate::objects::{Meta, RegistryCredentials, ServiceSpec};

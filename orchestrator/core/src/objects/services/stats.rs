@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
+use crate::base::time::Timestamp;
 use crate::objects::Meta;
-use crate::time::Timestamp;
 
 /// A service's statistics. They are not part of the service, so that its version and its events
-/// show only what clients know. Level 4.
+/// show only what clients know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceStats {
     /// The service.
@@ -27,7 +27,7 @@ pub struct ServiceStats {
     pub oom_kills: u64,
     /// When a run of the job last completed all its tasks.
     pub last_success: Option<Timestamp>,
-    /// The last series of crashes. If an older leader loses it, the count starts again.
+    /// The last series of crashes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crashes: Option<Crashes>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use orch_stack::labels::PROJECT;
+use orch_project::labels::PROJECT;
 use serde::{Deserialize, Serialize};
 
 use crate::objects::net::Frontend;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{BackupId, ClusterId};
+use crate::base::ids::{BackupId, ClusterId};
+use crate::base::time::Timestamp;
 use crate::objects::{Content, Meta};
-use crate::time::Timestamp;
 
 /// When and where the cluster is backed up, and how that has gone. It gives root on the cluster, so
-/// it is in no assignment. Level 5.
+/// it is in no assignment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSchedule {
     /// The cluster's ID: there is one at most.
@@ -31,10 +31,10 @@ pub struct BackupSchedule {
     pub last: Option<SavedCluster>,
     /// Why the last attempt with these settings has failed.
     pub error: Option<String>,
-    /// Set while a volume is newer than the last backup. Level 6.
+    /// Set while a volume is newer than the last backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extra: Option<ExtraBackup>,
-    /// When the last backup for new volumes began. Level 6.
+    /// When the last backup for new volumes began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_extra_at: Option<Timestamp>,
 }

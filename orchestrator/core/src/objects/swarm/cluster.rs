@@ -7,7 +7,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, NodeId, ServiceId};
+use crate::base::ids::{ClusterId, NodeId, ServiceId};
+use crate::base::time::Timestamp;
 use crate::objects::Level;
 pub use crate::objects::ca::{Fingerprint, RootCa};
 use crate::objects::options::Parsed;
@@ -15,7 +16,6 @@ use crate::objects::task::LogDriver;
 use crate::objects::token::RemoteApi;
 use crate::objects::writer::{Fork, RemovedVolume, Writer};
 use crate::objects::{ClusterOptions, Meta};
-use crate::time::Timestamp;
 
 /// The one cluster object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,10 +48,9 @@ pub struct Cluster {
     /// Removed nodes, and until when each may still have a valid certificate.
     #[serde(default)]
     pub removed_nodes: BTreeMap<NodeId, Timestamp>,
-    /// The level that every node has reached.
-    #[serde(default)]
+    /// The level that every node had reached, apart from those that were down.
     pub level: Level,
-    /// The API over TLS, once it has been enabled. Level 4.
+    /// The API over TLS, once it has been enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_api: Option<Box<RemoteApi>>,
     /// Its restores, oldest first: see [`Writer`].
@@ -194,7 +193,7 @@ impl Default for ClusterSpec {
     }
 }
 
-/// A rotation: a new authority replaces the current one ([`crate::trust`]).
+/// A rotation: a new authority replaces the current one ([`crate::cluster::trust`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
     /// The new authority, which signs all certificates from now on.

@@ -1,10 +1,8 @@
-//! The kinds of problems, and what identifies one. [`crate::problems`] finds them.
+//! The kinds of problems, and what identifies one. [`crate::monitoring::problems`] finds them.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-
-use crate::objects::Level;
 
 /// What is wrong. The names are stored, and users see them in metrics and notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,6 +26,7 @@ pub enum Kind {
     WakeRefused,
     NodeNotReady,
     NodeUnfit,
+    NodeOutdated,
     NodeDiskFull,
     NodeDiskFilling,
     MemoryShortage,
@@ -126,6 +125,7 @@ impl Kind {
             Self::WakeRefused => (Service, Warning, "could not wake"),
             Self::NodeNotReady => (Node, Warning, "is not ready"),
             Self::NodeUnfit => (Node, Warning, "cannot run tasks"),
+            Self::NodeOutdated => (Node, Warning, "has an older orchd than the cluster"),
             Self::NodeDiskFull => (Node, Critical, "has a full disk"),
             Self::NodeDiskFilling => (Node, Warning, "is low on disk space"),
             Self::MemoryShortage => (Node, Warning, "lacks memory for the stacks in use"),
@@ -158,32 +158,6 @@ impl Kind {
             Self::TokenExpired => (Token, Warning, "has expired"),
             Self::ReceiverFailing => (Receiver, Warning, "gets no notifications"),
             Self::Test => (Receiver, Warning, "works. This is a test"),
-        }
-    }
-
-    /// The feature level from which all managers can read its name.
-    pub fn level(self) -> Level {
-        if matches!(
-            self,
-            Self::LoopFailing
-                | Self::TableFilling
-                | Self::PlainNetworks
-                | Self::TooFewManagers
-                | Self::MemoryShortage
-                | Self::NetworkFilling
-                | Self::BackupPassedOver
-                | Self::VerificationFailed
-                | Self::PortRefusing
-                | Self::RolledBack
-                | Self::StackRolledBack
-                | Self::RestoreFailed
-                | Self::HttpRouteFailing
-                | Self::ProxyHidesClients
-                | Self::ProxyImageOld
-        ) {
-            Level::SIXTH
-        } else {
-            Level::FIFTH
         }
     }
 

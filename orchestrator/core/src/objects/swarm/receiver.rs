@@ -6,10 +6,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::problem::ProblemKey;
+use crate::base::time::Timestamp;
 use crate::objects::Meta;
-use crate::time::Timestamp;
 
-/// Where the leader reports problems. It is in no assignment. Level 5.
+/// Where the leader reports problems. It is in no assignment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
     /// Unique name.

@@ -8,12 +8,12 @@ use std::str::FromStr;
 use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::TokenId;
+use crate::base::ids::TokenId;
+use crate::base::time::Timestamp;
 use crate::objects::ca::RootCa;
 use crate::objects::net::Protocol;
 pub use crate::objects::role::Role;
 use crate::objects::{HostName, Labels, Meta};
-use crate::time::Timestamp;
 
 /// The label by which an object belongs to a stack.
 pub const STACK: &str = "com.docker.stack.namespace";
@@ -32,11 +32,11 @@ pub fn owner_of_file(labels: &Labels) -> Option<&str> {
     let [_, project] = OWNER_LABELS;
     let of_record = labels
         .get(project)
-        .filter(|_| labels.contains_key(orch_stack::labels::MOUNTS));
+        .filter(|_| labels.contains_key(orch_project::labels::MOUNTS));
     stack_of(labels).or(of_record.map(String::as_str))
 }
 
-/// The `shop-` of a pattern of stacks such as `shop-*`. Level 5.
+/// The `shop-` of a pattern of stacks such as `shop-*`.
 pub fn pattern_prefix(entry: &str) -> Option<&str> {
     entry
         .strip_suffix('*')
@@ -58,7 +58,7 @@ fn is_plain(part: &str) -> bool {
             .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
-/// An API token. Level 4.
+/// An API token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// Its id, which is part of its secret and of its certificate.
@@ -174,16 +174,16 @@ pub struct Grants {
     pub images: BTreeSet<String>,
     /// Ports to publish.
     pub ports: Vec<PortRange>,
-    /// Host names to route. A wildcard stands for one or more labels. Level 5.
+    /// Host names to route. A wildcard stands for one or more labels.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hosts: BTreeSet<HostName>,
-    /// Stacks whose data it may copy. Level 6.
+    /// Stacks whose data it may copy.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub data_sources: BTreeSet<String>,
-    /// Whether it may set `traefik.*` labels while the HTTP proxy follows them. Level 5.
+    /// Whether it may set `traefik.*` labels while the HTTP proxy follows them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub traefik_labels: bool,
-    /// Whether a viewer may read logs. Level 5.
+    /// Whether a viewer may read logs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub logs: bool,
 }
@@ -286,7 +286,7 @@ impl fmt::Display for PortRange {
     }
 }
 
-/// The API over TLS, which every manager serves. Level 4.
+/// The API over TLS, which every manager serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoteApi {
     /// Whether managers listen. The CA is kept while they do not, so that contexts work again.

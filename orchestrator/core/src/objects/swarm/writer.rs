@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::ClusterId;
-use crate::time::Timestamp;
+use crate::base::ids::ClusterId;
+use crate::base::time::Timestamp;
 
 /// The restore of a cluster from an earlier state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub struct Fork {
 pub struct Position {
     /// The writer.
     pub writer: ClusterId,
-    /// Its store version, which orders its backups without a clock. 0 below level 6.
+    /// Its store version, which orders its backups without a clock. 0 if it is unknown.
     pub sequence: u64,
 }
 
@@ -51,14 +51,6 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// The writer of a cluster that was never restored.
-    pub fn first(cluster: ClusterId) -> Self {
-        Self {
-            cluster,
-            forks: Vec::new(),
-        }
-    }
-
     /// This writer's ID.
     pub fn id(&self) -> &ClusterId {
         self.forks.last().map_or(&self.cluster, |fork| &fork.writer)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
 
 /// A task's addresses in one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

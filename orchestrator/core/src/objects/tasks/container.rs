@@ -16,7 +16,7 @@ use crate::objects::options::Parsed;
 pub struct ContainerSpec {
     /// Image reference, as clients read it back.
     pub image: String,
-    /// The digest that the tag pointed to at the last update, if `image` has none. Level 4.
+    /// The digest that the tag pointed to at the last update, if `image` has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_digest: Option<String>,
     /// Labels of the container.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use orch_common::labels::address::{IPV4, IPV6};
 
-use crate::ids::NetworkId;
+use crate::base::ids::NetworkId;
 use crate::objects::net::Family;
 use crate::objects::task::{NetworkAttachmentConfig, TaskSpec};
 

@@ -4,7 +4,7 @@ use orch_common::Cause;
 
 use crate::objects::task::TaskOwner;
 use crate::objects::{Reason, Task};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 impl Task {
     /// Whether its health check has failed.

@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::Task;
 
 /// The origin of a task that is not the first of its slot.
@@ -26,7 +26,7 @@ pub enum Reason {
     Sleep,
     /// The task has ended, or its node was removed.
     Restart,
-    /// It is a sidecar, and the task that it has joined has ended or is being stopped. Level 6.
+    /// It is a sidecar, and the task that it has joined has ended or is being stopped.
     Owner,
     /// Its node no longer meets its constraints, or was drained before the task ran.
     Eviction,
@@ -47,29 +47,17 @@ pub enum Reason {
     Other,
 }
 
-/// Marks a replacement whose predecessor runs until it is prepared, and exits before it starts.
-/// Managers of level 4 take the reason from here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Takeover {
-    /// See [`Reason::Update`].
-    Update,
-    /// See [`Reason::Failover`].
-    Failover,
-    /// See [`Reason::Move`].
-    Move,
-}
-
-impl From<Takeover> for Reason {
-    fn from(takeover: Takeover) -> Self {
-        match takeover {
-            Takeover::Update => Self::Update,
-            Takeover::Failover => Self::Failover,
-            Takeover::Move => Self::Move,
-        }
-    }
-}
-
 impl Task {
+    /// Why it replaces another task; `None` if it is the first of its slot.
+    pub fn reason(&self) -> Option<Reason> {
+        self.replaces.as_ref().map(|replacement| replacement.reason)
+    }
+
+    /// The same, if it [takes over](Self::takes_over).
+    pub fn takeover(&self) -> Option<Reason> {
+        if self.takes_over { self.reason() } else { None }
+    }
+
     /// Sorts the tasks of a slot by creation time, but puts each after the one that it replaces,
     /// because the leader's clock may have been set back in between.
     pub(crate) fn sort_oldest_first<T: Deref<Target = Self> + Clone>(tasks: &mut Vec<T>) {

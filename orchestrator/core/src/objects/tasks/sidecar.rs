@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::TaskSpec;
 use crate::objects::options::namespaces::Namespaces;
 

@@ -3,13 +3,12 @@
 use orch_common::{Cause, Check, Problem};
 use serde::{Deserialize, Serialize};
 
+use crate::base::time::Timestamp;
 use crate::objects::options::primary::PrimaryAnswer;
-use crate::task_state::TaskState;
-use crate::time::Timestamp;
+use crate::tasks::task_state::TaskState;
 
 /// Observed state of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored")]
 pub struct TaskStatus {
     /// The state that it has reached.
     pub state: TaskState,
@@ -20,15 +19,15 @@ pub struct TaskStatus {
     /// Why it waits or failed, for people; empty if there is no problem.
     pub error: String,
     /// The reason for the error, or for a long preparation.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
     /// Whether the engine refuses to stop its container. The message has the engine's error.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cannot_stop: bool,
     /// Its container, once there is one.
     pub container: Option<ContainerStatus>,
-    /// The last result of its service's primary check. Level 5.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The last result of its service's primary check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_answer: Option<PrimaryAnswer>,
 }
 
@@ -78,38 +77,6 @@ impl TaskStatus {
     }
 }
 
-/// A status as any release has written it. Those before 0.5 have only the texts.
-#[derive(Deserialize)]
-struct Stored {
-    state: TaskState,
-    since: Timestamp,
-    message: String,
-    error: String,
-    #[serde(default)]
-    cause: Option<Cause>,
-    #[serde(default)]
-    cannot_stop: bool,
-    container: Option<ContainerStatus>,
-    #[serde(default)]
-    primary_answer: Option<PrimaryAnswer>,
-}
-
-impl From<Stored> for TaskStatus {
-    fn from(stored: Stored) -> Self {
-        let derived = || Cause::of_released(stored.state.as_str(), &stored.message, &stored.error);
-        Self {
-            cause: stored.cause.or_else(derived),
-            cannot_stop: stored.cannot_stop || Cause::released_cannot_stop(&stored.message),
-            state: stored.state,
-            since: stored.since,
-            message: stored.message,
-            error: stored.error,
-            container: stored.container,
-            primary_answer: stored.primary_answer,
-        }
-    }
-}
-
 /// What the engine knows of a task's container.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ContainerStatus {
@@ -129,7 +96,7 @@ pub struct ContainerStatus {
     /// Its health while it runs, if its check only reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<Check>,
-    /// A routed port that has not accepted a connection yet. Level 6.
+    /// A routed port that has not accepted a connection yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_port: Option<u16>,
 }
@@ -141,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cause_is_derived_for_older_releases_and_kept_for_newer_ones() {
+    fn status_with_a_cause_of_a_newer_release_is_read() {
         let read = |cause: Option<&str>| {
             let mut stored = json!({
                 "state": "Failed", "since": 0, "message": "started", "error": "unhealthy container"
@@ -152,7 +119,7 @@ mod tests {
             let bytes = rmp_serde::to_vec_named(&stored).unwrap();
             rmp_serde::from_slice::<TaskStatus>(&bytes).unwrap().cause
         };
-        assert_eq!(read(None), Some(Cause::Unhealthy));
+        assert_eq!(read(None), None);
         assert_eq!(read(Some("exited")), Some(Cause::Exited));
         assert_eq!(read(Some("of-a-later-release")), Some(Cause::Other));
     }

@@ -11,7 +11,8 @@ use ipnet::IpNet;
 use orch_common::Check;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{NetworkId, NodeId, ServiceId, TaskId};
+use crate::base::ids::{NetworkId, NodeId, ServiceId, TaskId};
+use crate::base::time::Timestamp;
 pub use crate::objects::attachment::{
     INTERFACE_SYSCTLS, NetworkAttachment, NetworkAttachmentConfig,
 };
@@ -25,10 +26,8 @@ use crate::objects::ports::EndpointMode;
 pub use crate::objects::status::{ContainerStatus, TaskStatus};
 use crate::objects::{
     GenericAmounts, GenericResources, Joined, Labels, Meta, Reason, Replacement, ServiceOptions,
-    Takeover,
 };
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// A task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,46 +72,45 @@ pub struct Task {
     /// What users should know about its start; empty if there is nothing.
     #[serde(default)]
     pub warning: String,
-    /// What it replaces. Managers before 0.5 neither write nor keep this: use [`Self::reason`].
+    /// What it replaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<Replacement>,
-    /// Whether the task before it in its slot continues until this one is prepared. Level 4.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub takeover: Option<Takeover>,
+    /// Whether the task before it in its slot runs until this one is prepared, and exits before it
+    /// starts. That is for an update, a failover or a move.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_over: bool,
     /// Whether the cluster has stopped waiting for it, because its node does not answer or has
     /// fenced it: its connections are reset, and its replacement may start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_given_up: bool,
-    /// Whether it runs an update's new spec beside its slot's task, and is not promoted. Level 4.
+    /// Whether it runs an update's new spec beside its slot's task, and is not promoted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_canary: bool,
-    /// Whether it was placed on the node of a predecessor that exits first. Level 4.
+    /// Whether it was placed on the node of a predecessor that exits first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_in_place: bool,
     /// Whether its slot fell asleep with it, and gets a successor whatever the restart policy says.
-    /// Level 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_slept: bool,
-    /// The older task that still served in its slot at that time. Level 6.
+    /// The older task that still served in its slot at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slept_beside: Option<TaskId>,
-    /// Whether its addresses stay taken after its end, until its slot wakes. Level 6.
+    /// Whether its addresses stay taken after its end, until its slot wakes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_addresses: bool,
-    /// The node that the scheduler would choose if that had memory for it. An older leader places
-    /// it anyway. Level 6.
+    /// The node that the scheduler would choose if that had memory for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaits_memory_on: Option<NodeId>,
-    /// Whether it and its container stay while its service is stopped. An older orchd deletes both.
+    /// Whether it and its container stay while its service is stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kept: bool,
-    /// How many tasks have claimed to be its service's primary since it did. Level 5.
+    /// How many tasks have claimed to be its service's primary since it did.
     #[serde(default, skip_serializing_if = "is_default")]
     pub later_primaries: u32,
-    /// How it waits for other services of its project in a drain. Level 6.
+    /// How it waits for other services of its project in a drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_wait: Option<Box<DrainWait>>,
-    /// The tasks whose namespaces it joins, by the names of their services. Level 6.
+    /// The tasks whose namespaces it joins, by the names of their services.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub joined: BTreeMap<String, Joined>,
 }
@@ -169,7 +167,7 @@ impl Task {
             removed_service: None,
             warning: String::new(),
             replaces: None,
-            takeover: None,
+            takes_over: false,
             is_given_up: false,
             is_canary: false,
             replaces_in_place: false,
@@ -181,18 +179,6 @@ impl Task {
             later_primaries: 0,
             drain_wait: None,
             joined: BTreeMap::new(),
-        }
-    }
-
-    /// Why it replaces another task; `None` if it is the first of its slot. Of an older manager's
-    /// tasks, those that waited for a predecessor count as restarts, and those that rebalancing
-    /// has made count as first ones.
-    pub fn reason(&self) -> Option<Reason> {
-        match (&self.replaces, self.takeover) {
-            (Some(replacement), _) => Some(replacement.reason),
-            (None, _) if self.is_canary => Some(Reason::Canary),
-            (None, Some(takeover)) => Some(takeover.into()),
-            (None, None) => self.not_before.map(|_| Reason::Restart),
         }
     }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId, PlanId};
+use crate::base::ids::{ClusterId, CopyId, PlanId};
+use crate::base::time::Timestamp;
 use crate::objects::repository::Location;
 use crate::objects::writer::Position;
-use crate::time::Timestamp;
 
 /// The backups of a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,19 +39,19 @@ pub struct Backups {
     /// Whether a restore or a verification needs its snapshots. Retention waits meanwhile.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_being_read: bool,
-    /// Set once a service names a repository for it. Level 6.
+    /// Set once a service names a repository for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<FirstBackup>,
-    /// The backup whose data its tasks have started without. Level 6.
+    /// The backup whose data its tasks have started without.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub passed_over: Option<FoundSnapshot>,
-    /// When its newest snapshot is verified next. Level 6.
+    /// When its newest snapshot is verified next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification_plan: Option<BackupPlan>,
-    /// How the last verification has ended. Level 6.
+    /// How the last verification has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
-    /// The last successful one. Level 6.
+    /// The last successful one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<Verified>,
 }
@@ -86,7 +86,7 @@ pub struct Snapshot {
     pub repository: String,
     /// It has every write from before this time.
     pub taken_at: Timestamp,
-    /// The ID of its data's timeline. `None` if a leader of 0.4.0 has written the record.
+    /// The ID of its data's timeline, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline: Option<CopyId>,
 }
@@ -119,7 +119,7 @@ impl Purpose {
     }
 }
 
-/// What a snapshot records about its volume's project. Level 6.
+/// What a snapshot records about its volume's project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProjectStamp {
     /// The project's name.

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{NodeId, TaskId};
+use crate::base::ids::{NodeId, TaskId};
 use crate::objects::{Meta, Node};
 
 /// Identifies a [`VolumeClaim`].
@@ -19,7 +19,7 @@ pub struct ClaimKey {
     pub volume: String,
 }
 
-/// The copies of a local volume that a slot has used. It outlives the service. Level 4.
+/// The copies of a local volume that a slot has used. It outlives the service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeClaim {
     /// The slot and the volume.

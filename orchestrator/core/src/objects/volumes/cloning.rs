@@ -1,11 +1,11 @@
-//! A new volume that gets the data of another one. Level 6.
+//! A new volume that gets the data of another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
 use crate::objects::Labels;
 
 /// The order to fill a new volume. No task starts on the volume while its record has one.

@@ -1,13 +1,13 @@
-//! The lease of a volume with automatic recovery, and what such a recovery has lost. Level 5.
+//! The lease of a volume with automatic recovery, and what such a recovery has lost.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CopyId, LeaseId, NodeId, ServiceId};
+use crate::base::ids::{CopyId, LeaseId, NodeId, ServiceId};
+use crate::base::time::Timestamp;
 use crate::objects::options::volumes::Recover;
-use crate::time::Timestamp;
 
 /// A service that mounts a volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

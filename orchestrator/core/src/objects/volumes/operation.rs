@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, PlanId, TaskId};
+use crate::base::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, PlanId, TaskId};
 use crate::objects::Meta;
 use crate::objects::backups::{Anchor, FoundSnapshot, ProjectStamp, Purpose};
 use crate::objects::cloning::Cloning;
@@ -25,7 +25,7 @@ use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
 use crate::objects::writer::Writer;
 
-/// An operation in progress. Level 4.
+/// An operation in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     /// Also the ID of the copies that it makes.
@@ -55,9 +55,9 @@ pub enum OperationKind {
     Backup,
     /// From a repository.
     Restore,
-    /// Of a repository. Level 6.
+    /// Of a repository.
     Check,
-    /// To a new volume on the same node. Level 6.
+    /// To a new volume on the same node.
     Clone,
 }
 
@@ -165,9 +165,9 @@ pub enum Work {
     Backup(Backup),
     /// Replaces the volumes by backups.
     Restore(Restore),
-    /// Reads a volume's repository. Level 6.
+    /// Reads a volume's repository.
     Check(Box<Check>),
-    /// Copies volumes to new ones. It occupies both. Level 6.
+    /// Copies volumes to new ones. It occupies both.
     Clone(Cloning),
 }
 
@@ -209,13 +209,14 @@ pub struct Backup {
     pub method: BackupMethod,
     /// Commands to run first, by task.
     pub hooks: BTreeMap<TaskId, String>,
-    /// The ID of the cluster's [`Writer`]. Retention applies only to its snapshots.
+    /// The ID of the cluster's [`Writer`]. Retention applies only to its snapshots. A node with
+    /// 0.6.0 requires it beside the stamp.
     #[serde(rename = "cluster")]
     pub writer: ClusterId,
     /// Whether the cluster has used the repository before, so that it must not be initialized.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub must_exist: bool,
-    /// `None` if an older leader has begun it.
+    /// Without one, its snapshots get no sequence number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,
 }
@@ -239,10 +240,10 @@ pub struct Stamp {
 pub struct Restore {
     /// By the name of the volume to restore.
     pub snapshots: BTreeMap<String, SnapshotChoice>,
-    /// Whether the leader has begun it, so that it ends if the volumes' node returns. Level 5.
+    /// Whether the leader has begun it, so that it ends if the volumes' node returns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_automatic: bool,
-    /// The plan that commits it, together with those of a project's other volumes. Level 6.
+    /// The plan that commits it, together with those of a project's other volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanId>,
 }
@@ -254,11 +255,8 @@ pub struct SnapshotChoice {
     pub secret: FileId,
     /// The name of the volume that was backed up.
     pub volume: String,
-    /// `None` for the one that [`crate::snapshots::Viewpoint`] chooses.
+    /// `None` for the one that [`crate::volumes::snapshots::Viewpoint`] chooses.
     pub id: Option<String>,
-    /// The ID of `writer`, which is all that nodes and leaders of 0.5.0 know of it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<ClusterId>,
     /// The timeline of the volume that was backed up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline: Option<Timeline>,
@@ -330,14 +328,14 @@ pub enum VolumeReport {
         /// What has happened.
         event: OperationEvent,
     },
-    /// About the deletion of old snapshots. It is sent alone, because 0.4.0 refuses it.
+    /// About the deletion of old snapshots.
     Retention {
         /// The volume.
         name: String,
         /// Why it has failed.
         error: Option<String>,
     },
-    /// The node's data plane has a deadline from a lease. Level 5.
+    /// The node's data plane has a deadline from a lease.
     LeaseEnforced {
         /// The volume.
         name: String,
@@ -380,9 +378,9 @@ pub enum OperationEvent {
     },
     /// The operation has failed, for this reason.
     Failed(String),
-    /// The repository can be used. It may have a backup of another timeline. Level 6.
+    /// The repository can be used. It may have a backup of another timeline.
     Surveyed(Option<FoundSnapshot>),
-    /// A snapshot is intact. Level 6.
+    /// A snapshot is intact.
     Verified {
         /// The snapshot.
         snapshot: FoundSnapshot,

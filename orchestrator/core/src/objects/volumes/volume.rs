@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::time::Timestamp;
 pub use crate::objects::backups::{BackupPlan, Backups, Snapshot};
 use crate::objects::cloning::CloneOrder;
 use crate::objects::disk::{DiskCopy, StagingSource};
@@ -15,12 +16,11 @@ pub use crate::objects::operation::OperationKind;
 use crate::objects::operation::QueuedRequest;
 use crate::objects::options::volumes::Policy;
 use crate::objects::{Meta, VolumeCopy};
-use crate::time::Timestamp;
 
 /// Outcomes that are kept beside the last one, for clients that poll while the queue advances.
 const EARLIER_OUTCOMES: usize = 3;
 
-/// The record of a volume with the policy `wait` or `move`. It outlives its services. Level 4.
+/// The record of a volume with the policy `wait` or `move`. It outlives its services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     /// Its name in the engines, with templates filled in.
@@ -59,22 +59,22 @@ pub struct Volume {
     /// The names of the services that have asked for its policy, also of removed ones.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub required_by: BTreeSet<String>,
-    /// Users' requests that wait for the operation in progress. Level 5.
+    /// Users' requests that wait for the operation in progress.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub queue: Vec<QueuedRequest>,
     /// How the operations before the last one have ended, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_outcomes: Vec<Outcome>,
-    /// Set from the request to fill it with another volume's data until its first task. Level 6.
+    /// Set from the request to fill it with another volume's data until its first task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clone_order: Option<Box<CloneOrder>>,
-    /// Set while a service of its group asks for automatic recovery. Level 5.
+    /// Set while a service of its group asks for automatic recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
-    /// What its data lacks, if that is from an automatic recovery. Level 5.
+    /// What its data lacks, if that is from an automatic recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
-    /// Whether `compose stop` has stopped one of its users. Level 6.
+    /// Whether `compose stop` has stopped one of its users.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stopped_user: bool,
 }
@@ -90,7 +90,7 @@ pub struct CurrentCopy {
     pub status: CopyStatus,
     /// Why the node cannot provide it.
     pub fault: Option<String>,
-    /// `None` while a leader of 0.4.0 keeps the record.
+    /// `None` for a move's copy, until it inherits that of its source. The store always has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Lineage>,
 }
@@ -139,7 +139,7 @@ pub enum Fate {
     },
     /// Only a user deletes it.
     Kept,
-    /// Its node deletes it, if [`crate::agent::deletion`] allows that.
+    /// Its node deletes it, if [`crate::tasks::agent::deletion`] allows that.
     Deleted,
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::objects::sleep::Client;
-use crate::time::Timestamp;
 
 /// The longest time between two reports of a node, unless all groups are asleep without a client.
 pub const REPORT_PERIOD: Duration = Duration::from_secs(4);

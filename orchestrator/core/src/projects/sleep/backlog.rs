@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::activity::{Activity, ActivityReport};
 use super::visits::is_outside;
-use crate::network::{DesiredNetwork, Frontend, Pool, SleepGate, Vni};
+use crate::base::time::Timestamp;
+use crate::networking::network::{DesiredNetwork, Frontend, Pool, SleepGate, Vni};
 use crate::objects::SleepPhase;
 use crate::objects::sleep::Client;
-use crate::time::Timestamp;
 
 /// The attempts that are kept for each frontend. Further clients wait for their retransmissions.
 const CAPACITY: usize = 512;

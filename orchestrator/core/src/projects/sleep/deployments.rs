@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::WAKE_TIMEOUT;
+use crate::base::time::Timestamp;
 use crate::objects::task::TaskStatus;
 use crate::objects::{Cause, SleepGroup, SleepPhase, Task};
 use crate::store::usage::Demand;
 use crate::store::{State, Tx};
-use crate::task_state::TaskState;
-use crate::time::Timestamp;
+use crate::tasks::task_state::TaskState;
 
 /// Since when a group has needed room for new tasks. Another deployment begins the wait again.
 pub(super) fn waiting_since(tx: &Tx<'_>, group: &SleepGroup) -> Option<Timestamp> {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::activity::Records;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::control::begin_phase;
-use crate::ids::NodeId;
 use crate::objects::sleep::Shortage;
 use crate::objects::{SleepGroup, SleepPhase};
-use crate::orchestrate::sleep_obstacle;
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
+use crate::tasks::orchestrate::sleep_obstacle;
 
 /// A group with a later client is still in use. The client of a waking one may wait this long.
 const LEAST_IDLE: Duration = Duration::from_secs(30);

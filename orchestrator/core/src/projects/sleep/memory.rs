@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::deployments;
+use crate::base::ids::NodeId;
+use crate::base::scope::{Scope, Unit};
+use crate::cluster::reconcile;
 use crate::control::begin_phase;
-use crate::ids::NodeId;
 use crate::objects::{Node, SleepGroup, SleepPhase};
-use crate::reconcile;
-use crate::scope::{Scope, Unit};
 use crate::store::usage::{Demand, Fit, NodeMemory, Usage};
 use crate::store::{Entropy, State, Tx};
 

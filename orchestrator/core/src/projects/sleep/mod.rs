@@ -22,16 +22,16 @@ pub use backlog::{Attempt, Backlog, Probe, Steps};
 pub use memory::needed_memory;
 pub use visits::{Visit, outside_activity};
 
+use crate::base::ids::NodeId;
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::control::begin_phase;
-use crate::ids::NodeId;
+use crate::networking::primary;
 use crate::objects::sleep::Client;
 pub use crate::objects::sleep::WAKE_TIMEOUT;
-use crate::objects::{Level, SleepGroup, SleepPhase, Task};
-use crate::orchestrate::sleep_obstacle;
-use crate::planted::{self, Fault};
-use crate::primary;
+use crate::objects::{SleepGroup, SleepPhase, Task};
 use crate::store::{ObjectKey, State, Tx};
-use crate::time::Timestamp;
+use crate::tasks::orchestrate::sleep_obstacle;
 
 /// How long a group goes on waking after all tasks serve: a process may still fail at its start.
 const START_GRACE: Duration = Duration::from_secs(10);
@@ -193,7 +193,7 @@ fn follow_services(tx: &mut Tx<'_>) {
         }
     }
     for name in state.sleeper_groups() {
-        if tx.sleep_group(name).is_none() && tx.level() >= Level::FIFTH {
+        if tx.sleep_group(name).is_none() {
             begin_phase(tx, name, SleepPhase::Awake, None);
         }
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use super::activity::Records;
 use super::memory::{Footprint, footprint, needed_memory};
 use super::{TICK, WAKE_TIMEOUT, deployments, eviction, unready_service};
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::control::begin_phase;
-use crate::ids::NodeId;
 use crate::objects::sleep::Shortage;
 use crate::objects::{Service, SleepGroup, SleepPhase};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
 
 /// The groups that start at once. Programs often need the most CPU and memory while they start.
 const MAX_STARTING: usize = 4;

@@ -7,12 +7,11 @@ mod projects;
 mod room;
 
 use super::*;
-use crate::consensus::Group;
+use crate::base::ids::ServiceId;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::{Publication, assignment};
 use crate::control::{self, Command, VolumeCommand};
-use crate::dispatch::{Publication, assignment};
-use crate::fixture::faults::with_volume;
-use crate::fixture::{Bench, on_network, service_spec, with_labels};
-use crate::ids::ServiceId;
+use crate::monitoring::problems::{self, Kind, Subject};
 use crate::objects::artifact::{Blob, Digest};
 use crate::objects::mount::MountSource;
 use crate::objects::node::NodeState;
@@ -22,8 +21,9 @@ use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder, UpdateStat
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::token::STACK;
 use crate::objects::{Artifact, HostVolumes, ServiceSpec, VolumeMark};
-use crate::problems::{self, Kind, Subject};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{Bench, on_network, service_spec, with_labels};
 
 struct Scene {
     bench: Bench,
@@ -50,7 +50,7 @@ fn spec(name: &str, depends_on: &str) -> ServiceSpec {
 
 impl Scene {
     fn new(nodes: u8) -> Self {
-        let mut bench = Bench::with_nodes(nodes).upgraded();
+        let mut bench = Bench::with_nodes(nodes);
         bench.network("net", None);
         Self {
             bench,
@@ -154,7 +154,7 @@ impl Scene {
     }
 
     fn holds(&self) -> bool {
-        crate::network::common(&self.bench.state)
+        crate::networking::network::common(&self.bench.state)
             .frontends
             .values()
             .all(|pool| pool.holds)
@@ -298,7 +298,7 @@ fn volumes_of_all_sleeping_replicas_are_in_use() {
     assert_eq!(removed, [false, false, true]);
     scene.bench.scale(&id, 0);
     scene.wait(1);
-    let users = crate::volume_lifecycle::users_by_volume(&scene.bench.state, ["data2"]);
+    let users = crate::volumes::volume_lifecycle::users_by_volume(&scene.bench.state, ["data2"]);
     assert!(users.contains_key("data2"));
 }
 

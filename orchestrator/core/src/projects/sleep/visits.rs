@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::activity::{Activity, ActivityReport};
-use crate::network::{DesiredNetwork, SleepGate, Vni};
+use crate::networking::network::{DesiredNetwork, SleepGate, Vni};
 use crate::objects::SleepPhase;
 use crate::objects::sleep::Client;
 

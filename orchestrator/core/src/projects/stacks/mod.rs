@@ -8,23 +8,23 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_stack::Names;
-use orch_stack::history::Outcome;
-use orch_stack::plan::StepState;
-use orch_stack::readiness::Failure;
-use orch_stack::record::Removed;
-use orch_stack::watch::Watch;
+use orch_project::Names;
+use orch_project::history::Outcome;
+use orch_project::plan::StepState;
+use orch_project::readiness::Failure;
+use orch_project::record::Removed;
+use orch_project::watch::Watch;
 
-use crate::artifacts::GRACE_PERIOD;
+use crate::base::ids::PlanId;
+use crate::base::time::Timestamp;
 use crate::control::stack::history::{self, Monitoring};
 use crate::control::stack::{advance, changed_stacks, refresh};
-use crate::ids::PlanId;
 use crate::objects::task::TaskOwner;
 use crate::objects::token::stack_of;
 use crate::objects::{ImageRef, Meta, Stack, StackPlan};
-use crate::orchestrate::{self, step_view};
 use crate::store::{ObjectKey, State, Tx};
-use crate::time::Timestamp;
+use crate::tasks::artifacts::GRACE_PERIOD;
+use crate::tasks::orchestrate::{self, step_view};
 
 /// The time between two checks of the deadlines, while plans or deployments are unfinished.
 const TICK: Duration = Duration::from_secs(1);
@@ -49,12 +49,7 @@ pub(crate) struct PlanRunner {
 impl PlanRunner {
     /// Call this after every commit, and when a term begins.
     pub(crate) fn committed(&mut self, before: &State, state: &State) {
-        if before.level() == state.level() {
-            self.outdated.extend(changed_stacks(before, state));
-        } else {
-            self.outdated
-                .extend(changed_stacks(&State::default(), state));
-        }
+        self.outdated.extend(changed_stacks(before, state));
         if state.stacks().next().is_some() {
             self.sweep_at.get_or_insert_default();
         }

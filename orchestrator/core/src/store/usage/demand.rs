@@ -3,10 +3,10 @@
 use std::ops::{Add, Sub};
 
 use super::sample::{Report, WARM_UP};
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
 use crate::objects::{Task, TaskSpec};
 use crate::store::State;
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
 
 /// Converts bytes for arithmetic. The cap of 16 TiB lets half a million of them be added.
 pub(super) fn capped(bytes: u64) -> i64 {

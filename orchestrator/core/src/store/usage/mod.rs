@@ -20,10 +20,10 @@ pub use sample::{
     TaskDetails, TaskSample, Transferred, WARM_UP,
 };
 
-use crate::ids::{NodeId, ServiceId};
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::time::Timestamp;
 use crate::objects::{Node, ServiceStats, SlotId, Task};
 use crate::store::State;
-use crate::time::Timestamp;
 use demand::capped;
 
 /// Memory pressure, in hundredths of a percent, from which a node counts as stalling.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
+use crate::base::time::Timestamp;
 use crate::objects::net::Vni;
-use crate::time::Timestamp;
 
 /// Time between two samples of a node.
 pub const PERIOD: Duration = Duration::from_secs(10);
@@ -63,10 +63,10 @@ pub struct NodeSample {
     pub oom_kills: Option<u64>,
     /// Its running tasks.
     pub tasks: BTreeMap<TaskId, TaskSample>,
-    /// What is wrong with its daemon's background loops. Nodes before 0.6.0 do not report it.
+    /// What is wrong with its daemon's background loops.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub loop_faults: Vec<LoopFault>,
-    /// The ejected ports at which its clients have just failed. Nodes report it from 0.6.0.
+    /// The ejected ports at which its clients have just failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<Refusal>,
     /// The recent requests of its HTTP proxy, by location. `None` without a proxy's metrics.
@@ -75,7 +75,7 @@ pub struct NodeSample {
     /// When the image of each of its HTTP proxies was built.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub proxy_builds: BTreeMap<TaskId, Timestamp>,
-    /// The tables of its data plane that are nearly full. Nodes report them from 0.6.0.
+    /// The tables of its data plane that are nearly full.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub full_tables: Vec<FullTable>,
 }
@@ -162,19 +162,6 @@ pub struct TaskSample {
     pub memory_pressure: Option<u32>,
     /// Its processes that the OOM killer has ended.
     pub oom_kills: Option<u64>,
-    /// As in [`TaskDetails`]. From feature level 5, samples lack this and the next two.
-    pub disk: Option<Transferred>,
-    /// As in [`TaskDetails`].
-    pub network: Option<Transferred>,
-    /// As in [`TaskDetails`].
-    pub pids: Option<u64>,
-}
-
-impl TaskSample {
-    /// Adds figures that were read separately.
-    pub fn add_details(&mut self, details: &TaskDetails) {
-        (self.disk, self.network, self.pids) = (details.disk, details.network, details.pids);
-    }
 }
 
 /// The figures of a task that no decision depends on. Nodes read them on demand.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
+use crate::base::time::Timestamp;
 use crate::objects::Volume;
-use crate::time::Timestamp;
 
 /// Only what changes is copied and read again, so damage to a capture would last as long as it
 /// does. Less than a day, so that daily backups keep none.

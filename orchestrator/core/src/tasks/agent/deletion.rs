@@ -14,12 +14,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::planted::{self, Fault};
 use crate::objects::Volume;
 use crate::objects::disk::{DiskCopy, DiskState, StagingSource};
 use crate::objects::operation::CopyEvent;
 use crate::objects::volume::{Fate, OldCopy};
-use crate::planted::{self, Fault};
 
 /// What exists of a volume at this moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +88,7 @@ impl<'a> Case<'a> {
         self.reason().is_some()
     }
 
-    /// The reports that make the record follow a verdict. A leader of 0.4.0 understands them too.
+    /// The reports that make the record follow a verdict.
     pub fn events(&self, verdict: Verdict) -> Vec<CopyEvent> {
         match (verdict, self.listed.map(|old| old.fate)) {
             (Verdict::Delete, Some(_)) => vec![CopyEvent::Deleted],
@@ -187,7 +187,7 @@ fn is_successor(case: &Case<'_>, other: &DiskCopy) -> bool {
         (Some(own), Some(next)) => {
             own.timeline.id == next.timeline.id && next.supersedes(&copy.id, own.generation)
         }
-        // Only the record knows of a move to or from a node of 0.4.0.
+        // Without both lineages, only the record knows of the move.
         (None, _) | (_, None) => {
             let current = case.record.and_then(|record| record.current.as_ref());
             current.is_some_and(|current| current.id == other.id)

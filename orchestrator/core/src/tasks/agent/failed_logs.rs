@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::ids::{ServiceId, TaskId};
-use crate::time::Timestamp;
+use crate::base::ids::{ServiceId, TaskId};
+use crate::base::time::Timestamp;
 
 const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 const MAX_PER_SERVICE: usize = 100;

@@ -6,19 +6,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::dispatch::Assignment;
-use crate::level::Level;
+use crate::cluster::dispatch::Assignment;
 use crate::objects::task::TaskOwner;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// The volumes to hold, given those that are `held` now. The engine may not have all of them.
 pub fn volumes_to_hold(assignment: &Assignment, held: &BTreeSet<String>) -> BTreeSet<String> {
-    let mut sleepers = BTreeSet::new();
-    // After a downgrade, an older orchd would take the holder for a user's container.
-    if assignment.level >= Some(Level::SIXTH) {
-        let gates = assignment.network.sleep.values();
-        sleepers.extend(gates.flat_map(|gate| &gate.services));
-    }
+    let gates = assignment.network.sleep.values();
+    let sleepers = BTreeSet::from_iter(gates.flat_map(|gate| &gate.services));
     let stopped = assignment
         .volumes
         .values()

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::dispatch::Assignment;
+use crate::base::time::Timestamp;
+use crate::cluster::dispatch::Assignment;
 use crate::objects::artifact::{Blob, Digest, Inventory, Redundancy, Standing};
 use crate::store::continues;
-use crate::time::Timestamp;
 
 /// How long an artifact stays that the cluster has forgotten, for the restore of a newer backup.
 const FORGOTTEN_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);

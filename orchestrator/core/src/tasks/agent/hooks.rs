@@ -7,7 +7,7 @@ use super::{Action, Container, ContainerState, Health, Step, observed};
 use crate::objects::options::hooks::Phase;
 use crate::objects::task::TaskStatus;
 use crate::objects::{Cause, Check, Task};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// How the hooks of a phase have ended. The error is a message for users.
 pub type Outcome = Result<(), String>;

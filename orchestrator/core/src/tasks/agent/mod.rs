@@ -12,16 +12,15 @@ pub mod sidecars;
 mod tests;
 pub mod volume;
 
-use orch_common::cause::CANNOT_STOP;
 pub use orch_common::cause::Exit;
 
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::mount::MountSource;
 pub use crate::objects::task::container_name;
 use crate::objects::task::{ContainerStatus, TaskStatus};
 use crate::objects::{Cause, Check, Problem, Task};
-use crate::planted::{self, Fault};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// A task's container as the engine shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -362,7 +361,7 @@ pub fn refused(
 
 /// The status that says why the engine cannot stop a task, unless `status` says so already.
 pub fn cannot_stop(status: &TaskStatus, refusal: &Refusal) -> Option<TaskStatus> {
-    let message = format!("{CANNOT_STOP}: {}", refusal.words);
+    let message = format!("the engine cannot stop it: {}", refusal.words);
     let is_new = !status.state.is_terminal() && status.message != message;
     is_new.then(|| TaskStatus {
         message,

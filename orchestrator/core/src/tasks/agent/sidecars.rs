@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Action, Container, ContainerState, Health, Step, observed};
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::task::TaskStatus;
 use crate::objects::{Cause, Task};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 const OWNER_ENDED: &str = "the task whose namespace it shares has ended";
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
-use crate::ids::{NodeId, ServiceId, TaskId};
+use crate::base::ids::{NodeId, ServiceId, TaskId};
 use crate::objects::SlotId;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::task::TaskOwner;
@@ -212,7 +212,7 @@ fn ended_task_never_restarts_and_its_container_stops() {
 
 #[test]
 fn agent_reports_only_state_changes_that_it_may_make() {
-    use crate::task_state::{Actor, may_move};
+    use crate::tasks::task_state::{Actor, may_move};
     let containers = [
         None,
         Some(created()),

@@ -5,13 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::planted::{self, Fault};
 use crate::objects::Volume;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume};
 use crate::objects::operation::CopyEvent;
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, CurrentCopy};
-use crate::planted::{self, Fault};
 
 /// Which copy is in the engine's volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,11 +110,9 @@ pub fn admission(record: &Volume, current: &CurrentCopy, found: &Found) -> Admis
 /// know this generation of the copy is older than the disk.
 pub fn is_superseded(record: &Volume, copy: &DiskCopy) -> bool {
     let is_listed = record.old_copies.iter().any(|old| old.id == copy.id);
-    let is_proven = match (&record.current, record.lineage()) {
-        (_, Some(lineage)) => lineage.supersedes(&copy.id, copy.generation()),
-        // The leader is of 0.4.0.
-        (Some(_), None) => true,
-        (None, None) => record.is_forgotten,
+    let is_proven = match record.lineage() {
+        Some(lineage) => lineage.supersedes(&copy.id, copy.generation()),
+        None => record.current.is_none() && record.is_forgotten,
     };
     let is_unmarked = matches!(copy.state, DiskState::Active | DiskState::Released { .. });
     is_listed && is_proven && is_unmarked && !record.is_unverified

@@ -1,11 +1,11 @@
 //! Tests of who holds, fetches and removes artifacts.
 
 use super::*;
+use crate::base::ids::ServiceId;
+use crate::cluster::dispatch::{Finding, assignment};
 use crate::control::{self, Upload};
-use crate::dispatch::{Finding, assignment};
-use crate::fixture::{Bench, service_spec};
-use crate::ids::ServiceId;
 use crate::objects::artifact::{Blob, Platform};
+use crate::testing::fixture::{Bench, service_spec};
 
 fn id(number: u8) -> Digest {
     Digest([number; 32])
@@ -21,7 +21,8 @@ fn push(bench: &mut Bench, number: u8) {
         .description
         .clone()
         .unwrap();
-    let architecture = crate::schedule::canonical_architecture(&host.architecture).to_owned();
+    let architecture =
+        crate::tasks::schedule::canonical_architecture(&host.architecture).to_owned();
     let upload = Upload {
         node: bench.node(0),
         stack: None,
@@ -43,7 +44,7 @@ fn push(bench: &mut Bench, number: u8) {
 }
 
 fn cluster() -> Bench {
-    let mut bench = Bench::with_nodes(4).upgraded();
+    let mut bench = Bench::with_nodes(4);
     push(&mut bench, 1);
     bench
 }
@@ -199,7 +200,7 @@ fn copy_that_a_restored_record_lacks_is_kept_and_becomes_the_source() {
     };
     let redundancy = |bench: &Bench| standing(&bench.state, &last, &offer).known[&id(1)];
     assert_eq!(redundancy(&bench), Redundancy::Enough);
-    let address = (crate::fixture::underlay(0), 2377).into();
+    let address = (crate::testing::fixture::underlay(0), 2377).into();
     let restoring = |tx: &mut Tx<'_>| control::force_new_cluster(tx, &manager, 7, address);
     bench.write(restoring).unwrap();
     say(&mut bench, 3, &offer);

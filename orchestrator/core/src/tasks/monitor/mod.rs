@@ -7,11 +7,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::ids::NodeId;
-use crate::orchestrate::rebalance;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::store::Tx;
 use crate::store::usage::Usage;
-use crate::time::Timestamp;
+use crate::tasks::orchestrate::rebalance;
 use peaks::Peaks;
 
 /// Least time between two reviews, each of which writes one log entry at most.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
+use crate::base::time::Timestamp;
 use crate::store::usage::{Report, is_warm};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
 
 /// A peak is lowered after a whole window below it, so it lasts for one to two windows.
 const WINDOW: Duration = Duration::from_secs(12 * 3600);

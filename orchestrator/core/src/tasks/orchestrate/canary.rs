@@ -11,14 +11,15 @@ use super::replace::{self, Pass};
 use super::slots::{Slot, Slots};
 use super::wish::{Request, Successor};
 use super::{failover, restart, update, verdict};
-use crate::alarm::{Alarm, Clockwork};
-use crate::ids::ServiceId;
+use crate::base::alarm::{Alarm, Clockwork};
+use crate::base::ids::ServiceId;
+use crate::networking::allocate;
 use crate::objects::node::NodeState;
 use crate::objects::service::{EndpointMode, UpdateState, UpdateStatus};
 use crate::objects::{Check, Reason, Service, SlotId, Task};
 use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::{allocate, schedule};
+use crate::tasks::schedule;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// Rolls back if the canary has failed, moves a promoted one into its slot, and removes those of
 /// other updates. Runs before the decisions for the slots.

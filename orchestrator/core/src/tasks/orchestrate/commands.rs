@@ -7,7 +7,7 @@ use super::trial::kept_version;
 use super::wish::{Request, Successor};
 use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::Tx;
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
 
 /// Replaces the wanted tasks of a slot, stop-first.
 pub(crate) fn restart_slot(tx: &mut Tx<'_>, service: &Service, id: &SlotId) {

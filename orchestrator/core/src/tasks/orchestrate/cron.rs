@@ -9,20 +9,18 @@ use std::time::Duration;
 use super::predicates::{is_drained, lost_node, node_of};
 use super::slots::{Slot, Slots};
 use super::{failover, jobs};
-use crate::alarm::{Alarm, Clockwork};
+use crate::base::alarm::{Alarm, Clockwork};
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
+use crate::cluster::outage;
 use crate::objects::options::cron::Overlap;
 use crate::objects::schedule::{Schedule, asks_for_runs};
 use crate::objects::service::ServiceMode;
 use crate::objects::timetable::Zone;
-use crate::objects::{Hindrance, JobRun, LeftOut, Level, Runs, Service, ServiceSpec, SlotId, Task};
-use crate::outage;
-use crate::planted::{self, Fault};
+use crate::objects::{Hindrance, JobRun, LeftOut, Runs, Service, ServiceSpec, SlotId, Task};
 use crate::store::{Object, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
-/// The first level whose managers know schedules and rebalancing.
-pub(crate) const LEVEL: Level = Level(3);
 /// If the clock goes back by more than this, it was wrong, and the schedule holds from the new time
 /// on. After a smaller step, no time is handled twice. Vixie's cron has the same limit.
 const CORRECTION: Duration = Duration::from_secs(3 * 3600);
@@ -31,7 +29,7 @@ const CORRECTION: Duration = Duration::from_secs(3 * 3600);
 pub fn schedule_of(state: &State, spec: &ServiceSpec) -> Option<Schedule> {
     let schedule = Schedule::of(spec).ok()??;
     let is_left = schedule.timing.is_of_add_on && state.cron_add_on().is_some();
-    (!is_left && state.level() >= LEVEL).then_some(schedule)
+    (!is_left).then_some(schedule)
 }
 
 fn zone(state: &State) -> Zone {

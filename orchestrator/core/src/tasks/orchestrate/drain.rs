@@ -22,8 +22,8 @@ use crate::objects::node::Availability;
 use crate::objects::options::node::DrainOrder;
 use crate::objects::{Node, NodeOptions, Reason, SlotId, Task};
 use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::volume_binding::{self, Binding};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding::{self, Binding};
 
 fn options(state: &State, task: &Task) -> NodeOptions {
     node_of(state, task).map_or_else(NodeOptions::default, |node| node.spec.options())

@@ -4,10 +4,10 @@ use super::predicates::node_of;
 use super::slots::{Slots, should_restart};
 use super::start::holds_up;
 use crate::objects::{Service, SlotId, Task};
-use crate::sidecars;
 use crate::store::State;
-use crate::task_state::{DesiredState, TaskState};
-use crate::volume_binding::Binding;
+use crate::tasks::sidecars;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding::Binding;
 
 /// The state of a node, an owner or a predecessor that keeps a wanted task from serving.
 pub fn hindrance(state: &State, task: &Task) -> Option<String> {

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use super::predicates::{is_expendable, is_newer, node_of};
 use super::slots::{Slot, Slots, should_restart};
 use super::wish::{Request, Successor, Wish};
-use crate::alarm::Alarm;
-use crate::ids::TaskId;
-use crate::objects::{Level, Reason, Service, SlotId, Takeover, Task};
-use crate::outage::{self, GRACE_PERIOD};
+use crate::base::alarm::Alarm;
+use crate::base::ids::TaskId;
+use crate::cluster::outage::{self, GRACE_PERIOD};
+use crate::objects::{Reason, Service, SlotId, Task};
 use crate::store::Tx;
-use crate::task_state::DesiredState;
-use crate::volume_binding::{Binding, is_fenced};
+use crate::tasks::task_state::DesiredState;
+use crate::volumes::volume_binding::{Binding, is_fenced};
 
 /// Whether a replica has waited long enough for its node, and should run on another one. One with
 /// tracked volumes waits without a limit.
@@ -36,8 +36,7 @@ pub(super) fn is_displaced(tx: &Tx<'_>, service: &Service, task: &Task, alarm: &
 }
 
 /// Whether a displaced task is stopped without waiting for a replacement: it is itself a
-/// replacement that does not serve yet, or it keeps the other slots of a job waiting, or an older
-/// manager may still lead.
+/// replacement that does not serve yet, or it keeps the other slots of a job waiting.
 pub(super) fn ends_at_once(
     tx: &Tx<'_>,
     (service, slot): (&Service, &Slot),
@@ -49,8 +48,7 @@ pub(super) fn ends_at_once(
             || slot
                 .wanted()
                 .any(|older| is_newer(task, older) && !task.is_serving())
-            || (task.runs_once && !should_restart(task, slot))
-            || tx.level() < Level::FOURTH)
+            || (task.runs_once && !should_restart(task, slot)))
 }
 
 /// A slot that has only displaced tasks gets a replacement.
@@ -61,7 +59,7 @@ pub(super) fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot, alarm: &mut Alar
     if !are_displaced || !last.is_some_and(|task| should_restart(task, slot)) {
         return Wish::Keep;
     }
-    let successor = Successor::TakesOver(slot.retry_at(tx.now()), Takeover::Failover);
+    let successor = Successor::TakesOver(slot.retry_at(tx.now()), Reason::Failover);
     Request::new(Reason::Failover, last)
         .with(Some(successor))
         .into()

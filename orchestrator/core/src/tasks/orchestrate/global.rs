@@ -10,9 +10,9 @@ use super::tasks::new_in_pass;
 use crate::objects::node::Availability;
 use crate::objects::task::Placement;
 use crate::objects::{Node, Service, SlotId};
-use crate::schedule;
 use crate::store::{State, Tx};
-use crate::task_state::DesiredState;
+use crate::tasks::schedule;
+use crate::tasks::task_state::DesiredState;
 
 /// Makes a task on every node that has none, and stops those on nodes that are drained, gone or no
 /// longer fit the service. A node that is down keeps its task, which can run nowhere else.

@@ -17,11 +17,11 @@ use super::replace::Pass;
 use super::slots::{Slot, Slots};
 use super::tasks::new_in_pass;
 use super::{failover, global, start, turns};
-use crate::alarm::{Alarm, Clockwork};
+use crate::base::alarm::{Alarm, Clockwork};
 use crate::objects::service::ServiceMode;
 use crate::objects::{JobRun, Service, SlotId, Task};
 use crate::store::{Object, Tx};
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
 
 /// Takes a job without a schedule one step further.
 pub(super) fn run(tx: &mut Tx<'_>, service: Arc<Service>, mut slots: Slots, alarm: &mut Alarm) {

@@ -51,12 +51,12 @@ pub use view::{service_view, step_view};
 
 use std::sync::Arc;
 
-use crate::alarm::{Alarm, Alarms, Clockwork};
+use crate::base::alarm::{Alarm, Alarms, Clockwork};
+use crate::base::scope::Scope;
 use crate::objects::{Service, Task};
-use crate::scope::Scope;
-use crate::sidecars;
 use crate::store::Tx;
-use crate::task_state::DesiredState;
+use crate::tasks::sidecars;
+use crate::tasks::task_state::DesiredState;
 
 use replace::Pass;
 use slots::Slots;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::predicates::is_up_to_date;
 use super::slots::{Slot, Slots, should_restart};
+use crate::base::time::Timestamp;
 use crate::objects::service::{UpdateConfig, UpdateOrder, UpdateState};
 use crate::objects::task::RestartCondition;
 use crate::objects::{Cause, Check, Service, Task};
-use crate::task_state::TaskState;
-use crate::time::Timestamp;
+use crate::tasks::task_state::TaskState;
 
 const MILLION: u128 = 1_000_000;
 

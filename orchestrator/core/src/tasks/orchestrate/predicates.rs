@@ -7,7 +7,7 @@ use super::slots::Slot;
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::{Node, Service, ServiceSpec, SlotId, Task};
 use crate::store::State;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// Whether a task runs what its service asks for now (the API's `_up-to-date` filter). Each run of
 /// a job needs new tasks.

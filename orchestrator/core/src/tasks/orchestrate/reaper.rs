@@ -5,11 +5,11 @@ use orch_common::START_ATTEMPTS;
 use super::monitoring::first_failure;
 use super::slots::{Slot, Slots, always_fails_over};
 use super::stopped::is_still_kept;
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
+use crate::base::scope::Scope;
 use crate::objects::Task;
-use crate::scope::Scope;
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// Deletes the tasks that are no longer needed.
 pub(crate) fn reap(tx: &mut Tx<'_>, scope: &Scope) {

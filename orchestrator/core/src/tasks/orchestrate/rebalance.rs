@@ -8,24 +8,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cron::LEVEL;
 use super::predicates::{has_failed_node, is_drained, is_settled, is_up_to_date, node_of};
 use super::replace::{self, Pass};
 use super::slots::{Slot, Slots};
 use super::wish::{Request, Successor};
-use crate::alarm::{Alarm, Clockwork};
-use crate::allocate;
-use crate::ids::{NodeId, ServiceId};
+use crate::base::alarm::{Alarm, Clockwork};
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::planted::{self, Fault};
+use crate::base::scope::{Scope, Unit};
+use crate::networking::allocate;
 use crate::objects::mount::MountSource;
 use crate::objects::schedule::asks_for_runs;
 use crate::objects::service::PublishMode;
 use crate::objects::task::RestartCondition;
 use crate::objects::{Balance, Move, Reason, Service, ServiceSpec, Task};
-use crate::planted::{self, Fault};
-use crate::schedule::{self, Gain};
-use crate::scope::{Scope, Unit};
 use crate::store::{Object, State, Tx};
-use crate::task_state::DesiredState;
+use crate::tasks::schedule::{self, Gain};
+use crate::tasks::task_state::DesiredState;
 
 /// Time for which the hosts must have stayed the same before tasks are moved by themselves.
 pub const CALM: Duration = Duration::from_secs(600);
@@ -140,7 +139,7 @@ pub(super) fn watch_hosts(
     let Some(service) = tx.service(id).cloned() else {
         return;
     };
-    if !service.spec.options().rebalances || tx.level() < LEVEL {
+    if !service.spec.options().rebalances {
         change(tx, service, |of| (of.hosts, of.due) = (0, None));
     } else if clockwork == Clockwork::Runs {
         let (hosts, now, is_updating) = (open_hosts(tx), tx.now(), service.is_updating());

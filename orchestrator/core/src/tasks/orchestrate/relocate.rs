@@ -7,10 +7,10 @@ use super::drain::order;
 use super::slots::Slot;
 use super::wish::{Request, Successor, Wish};
 use crate::objects::operation::{OperationKind, Phase};
-use crate::objects::{Reason, Takeover, Task};
+use crate::objects::{Reason, Task};
 use crate::store::{State, Tx};
-use crate::task_state::DesiredState;
-use crate::volume_binding::Binding;
+use crate::tasks::task_state::DesiredState;
+use crate::volumes::volume_binding::Binding;
 
 pub(super) fn wish(tx: &Tx<'_>, slot: &Slot, task: &Arc<Task>) -> Wish {
     if !task.occupies_node() {
@@ -45,7 +45,7 @@ pub(super) fn wish(tx: &Tx<'_>, slot: &Slot, task: &Arc<Task>) -> Wish {
         .all(|other| other.is_serving() && other.node == task.node);
     let needs_successor = is_alone || are_side_by_side;
     let request = Request::new(Reason::Move, Some(task))
-        .with(needs_successor.then_some(Successor::TakesOver(time, Takeover::Move)));
+        .with(needs_successor.then_some(Successor::TakesOver(time, Reason::Move)));
     Wish::from(if is_prepared_only {
         // A task that never started must leave no history, which would count for restarts.
         request.stopping([task], DesiredState::Remove)

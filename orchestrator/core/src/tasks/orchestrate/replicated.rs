@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use super::slots::{Slot, Slots};
 use super::tasks::new_in_pass;
 use super::trial::has_trials;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::networking::primary;
 use crate::objects::{Service, SlotId};
-use crate::primary;
 use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// Fills free slots, or empties surplus ones. Also removes surplus slots that have only history.
 pub(super) fn scale(tx: &mut Tx<'_>, service: &Service, replicas: u64, slots: &mut Slots) {
@@ -18,7 +18,7 @@ pub(super) fn scale(tx: &mut Tx<'_>, service: &Service, replicas: u64, slots: &m
     if live.len() > wanted {
         let spared = primary::of(tx, service).filter(|_| wanted > 0);
         let spared = spared.and_then(|task| task.slot().cloned());
-        let mut broken = broken_slots(tx, service, slots);
+        let mut broken = broken_slots(service, slots);
         broken.truncate(live.len() - wanted);
         for id in &broken {
             remove(tx, slots, id);
@@ -52,8 +52,8 @@ pub(super) fn scale(tx: &mut Tx<'_>, service: &Service, replicas: u64, slots: &m
 
 /// The slots of a stateless Compose service in which nothing serves, the highest first. They go
 /// before one that has a good task beside a broken one.
-fn broken_slots(state: &State, service: &Service, slots: &Slots) -> Vec<SlotId> {
-    if !has_trials(state, service) || service.spec.task.is_stateful() {
+fn broken_slots(service: &Service, slots: &Slots) -> Vec<SlotId> {
+    if !has_trials(service) || service.spec.task.is_stateful() {
         return Vec::new();
     }
     let broken = slots.live().filter(|(_, slot)| {

@@ -11,15 +11,15 @@ use super::predicates::{
 };
 use super::slots::{Slot, should_restart};
 use super::wish::{Request, Successor, Wish};
-use crate::alarm::Alarm;
+use crate::base::alarm::Alarm;
+use crate::base::time::Timestamp;
 use crate::objects::task::RestartPolicy;
 use crate::objects::{Crashes, Reason, Service, Task};
-use crate::schedule;
-use crate::sidecars::has_lost_owner;
 use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
-use crate::volume_binding::Binding;
+use crate::tasks::schedule;
+use crate::tasks::sidecars::has_lost_owner;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding::Binding;
 
 /// Such a task stops at once. It gets a successor if the restart policy says so.
 pub(super) fn wish(
@@ -46,7 +46,7 @@ pub(super) fn wish(
         || was_shut_down_while_wanted(task)
         || (reason == Reason::Owner && follows_owner(task));
     let time = restart_at(tx, task);
-    let successor = match task.takeover {
+    let successor = match task.takeover() {
         Some(takeover) => Successor::TakesOver(time, takeover),
         None => Successor::After(time),
     };

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use orch_common::START_ATTEMPTS;
 
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
 use crate::objects::task::{RestartCondition, RestartPolicy, TaskOwner};
-use crate::objects::{Reason, Service, SlotId, Task};
+use crate::objects::{Reason, Replacement, Service, SlotId, Task};
 use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 use super::tasks::{new_task, stop};
-use crate::time::Timestamp;
-use crate::volume_binding;
+use crate::base::time::Timestamp;
+use crate::volumes::volume_binding;
 
 /// The slots of one service that have tasks.
 #[derive(Debug, Default)]
@@ -76,7 +76,13 @@ impl Slots {
             .iter()
             .any(|task| task.occupies_node() && task.spec.is_stateful());
         let not_before = not_before.or(has_writer.then_some(tx.now()));
-        let task = new_task(tx, service, id, not_before);
+        let mut task = new_task(tx, service, id, not_before);
+        if not_before.is_some() {
+            task.replaces = Some(Replacement {
+                task: None,
+                reason: Reason::Restart,
+            });
+        }
         slot.push(tx, task);
     }
 

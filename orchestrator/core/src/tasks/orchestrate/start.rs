@@ -5,13 +5,13 @@ use super::predicates::{is_expendable, node_of};
 use super::replace::handover::must_stop_first;
 use super::slots::Slots;
 use super::trial::run_side_by_side;
-use crate::alarm::Alarm;
+use crate::base::alarm::Alarm;
+use crate::base::planted::{self, Fault};
 use crate::objects::{Reason, Task};
-use crate::planted::{self, Fault};
-use crate::sidecars;
 use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::volume_binding::Binding;
+use crate::tasks::sidecars;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding::Binding;
 
 /// Starts replacements whose time has come, and that no predecessor holds up.
 pub(super) fn start_waiting(tx: &mut Tx<'_>, slots: &mut Slots, alarm: &mut Alarm) {
@@ -59,7 +59,7 @@ pub(super) fn holds_up(state: &State, old: &Task, new: &Task) -> bool {
     // Until then, the old node may recover, and get the replacement beside the old task.
     let is_elsewhere = new.status.state >= TaskState::Ready && new.node != old.node;
     match old.is_wanted() {
-        true => new.takeover.is_some() && (!is_elsewhere || must_stop_first(state, new, old)),
+        true => new.takes_over && (!is_elsewhere || must_stop_first(state, new, old)),
         false => !(is_elsewhere && (old.is_given_up || is_expendable(state, old))),
     }
 }

@@ -10,8 +10,8 @@ use crate::objects::service::ServiceMode;
 use crate::objects::volume::OperationKind;
 use crate::objects::{Service, Task};
 use crate::store::{State, Tx};
-use crate::task_state::DesiredState;
-use crate::volume_binding::Binding;
+use crate::tasks::task_state::DesiredState;
+use crate::volumes::volume_binding::Binding;
 
 /// Marks the tasks of a stopped service. Call this before they are scaled away.
 pub(super) fn keep_tasks(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::time::Timestamp;
 use crate::objects::task::{TaskOwner, TaskStatus};
 use crate::objects::{Service, SlotId, Task};
 use crate::store::{self, Tx};
-use crate::task_state::{Actor, DesiredState, TaskState, may_move};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{Actor, DesiredState, TaskState, may_move};
 
 /// How long a task waits for the client that attaches to it. Pulling its image may take long, and
 /// it should not run unattended if the client has died.
@@ -77,7 +77,7 @@ pub(super) fn new_task(
             .cluster()
             .and_then(|cluster| cluster.spec.log_driver.clone()),
         ..Task::new(
-            crate::ids::TaskId::from_random(tx.random()),
+            crate::base::ids::TaskId::from_random(tx.random()),
             owner,
             Arc::new(service.spec.task.clone()),
             status,

@@ -8,28 +8,28 @@ use std::time::Duration;
 use super::monitoring::{config, may_finish, monitor, stops_first};
 use super::predicates::{is_settled, is_up_to_date, takes_tasks};
 use super::slots::{Slot, Slots};
-use crate::alarm::Alarm;
+use crate::base::alarm::Alarm;
+use crate::base::time::Timestamp;
 use crate::objects::mount::Mount;
 use crate::objects::service::UpdateConfig;
 use crate::objects::token::stack_of;
-use crate::objects::{Cause, Level, Service, ServiceSpec, Task, TaskSpec};
-use crate::references;
+use crate::objects::{Cause, Service, ServiceSpec, Task, TaskSpec};
 use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::references;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// How long a new task may take to listen on its routed ports, or in a trial to get a node, unless
 /// its service has a progress deadline. Some applications migrate their database first.
 pub(super) const DEFAULT_DEADLINE: Duration = Duration::from_mins(5);
 
 /// Whether a service's updates go on trial. All others keep Swarm's rules.
-pub(crate) fn has_trials(state: &State, service: &Service) -> bool {
-    service.spec.is_of_project() && !service.runs_once() && state.level() >= Level::SIXTH
+pub(crate) fn has_trials(service: &Service) -> bool {
+    service.spec.is_of_project() && !service.runs_once()
 }
 
 /// How long a new task must serve before its predecessor stops, and the next slot has its turn.
-pub(super) fn probation(state: &State, service: &Service) -> Duration {
-    if has_trials(state, service) && (!stops_first(service) || service.spec.is_routed()) {
+pub(super) fn probation(service: &Service) -> Duration {
+    if has_trials(service) && (!stops_first(service) || service.spec.is_routed()) {
         config(service)
             .monitor
             .unwrap_or(UpdateConfig::DEFAULT_MONITOR)
@@ -43,7 +43,7 @@ pub(super) fn has_passed(tx: &Tx<'_>, service: &Service, task: &Task, alarm: &mu
     let start = task.running_since.unwrap_or_default();
     is_up_to_date(service, task)
         && is_settled(tx, task)
-        && alarm.has_elapsed(start, probation(tx, service), tx.now())
+        && alarm.has_elapsed(start, probation(service), tx.now())
 }
 
 /// The service with its stable spec, if a slot still has that and may start it again. The result

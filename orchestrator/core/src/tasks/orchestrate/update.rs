@@ -14,14 +14,14 @@ use super::sleep::version::delays_update;
 use super::slots::{Slot, Slots};
 use super::trial::probation;
 use super::wish::{Request, Successor, Wish};
-use crate::alarm::Alarm;
+use crate::base::alarm::Alarm;
+use crate::base::time::Timestamp;
+use crate::networking::primary;
 use crate::objects::service::{FailureAction, UpdateState, UpdateStatus};
-use crate::objects::{Level, Reason, Service, SlotId, Takeover, Task, TaskSpec};
-use crate::primary;
-use crate::schedule;
+use crate::objects::{Reason, Service, SlotId, Task, TaskSpec};
 use crate::store::{Object, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::schedule;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 pub(super) fn put(tx: &mut Tx<'_>, service: Service) -> Arc<Service> {
     let service = Arc::new(service);
@@ -223,7 +223,7 @@ fn is_busy(
         return false;
     };
     let is_own = is_made_by(since, service, task);
-    let pause = config(service).delay.max(probation(tx, service));
+    let pause = config(service).delay.max(probation(service));
     match task.running_since.filter(|_| is_up(task)) {
         None => is_own || !is_homeless(tx, slot),
         Some(start) => match start.awaited(pause, tx.now()) {
@@ -243,15 +243,13 @@ fn is_up(task: &Task) -> bool {
 /// The old task runs until the new one is prepared or, with start-first, until the new one runs.
 fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot) -> Wish {
     let stop_first = stops_first(service);
-    // An older leader would start the new task beside the old one.
-    let stops_now = stop_first && tx.level() < Level::FOURTH;
     // Of the tasks that do not serve, one is enough as a fallback. Otherwise they would pile up.
     let active = slot.wanted().filter(|task| task.is_active());
     let best = active.min_by_key(|task| (!task.is_serving(), task.spec_version));
     let is_best = |task: &Task| best.is_some_and(|best| best.id == task.id);
     let (staying, stopping): (Vec<_>, Vec<_>) = slot
         .wanted()
-        .partition(|task| (task.is_serving() || is_best(task)) && !stops_now);
+        .partition(|task| task.is_serving() || is_best(task));
     let is_retry = slot
         .newest()
         .is_some_and(|task| is_up_to_date(service, task));
@@ -260,7 +258,7 @@ fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot) -> Wish {
         false => tx.now(),
     };
     let successor = match stop_first {
-        true => Successor::TakesOver(time, Takeover::Update),
+        true => Successor::TakesOver(time, Reason::Update),
         false => Successor::After(time),
     };
     Request::new(Reason::Update, staying.first().copied().or(slot.newest()))

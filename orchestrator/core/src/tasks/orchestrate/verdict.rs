@@ -8,14 +8,15 @@ use super::slots::{Slot, Slots};
 use super::trial::DEFAULT_DEADLINE;
 use super::update::{concerned, is_dirty, put};
 use super::view::health_check_time;
-use crate::alarm::Alarm;
-use crate::ids::TaskId;
+use crate::base::alarm::Alarm;
+use crate::base::ids::TaskId;
+use crate::networking::allocate;
 use crate::objects::options::update::PROGRESS_DEADLINE;
 use crate::objects::service::{FailureAction, UpdateState, UpdateStatus};
 use crate::objects::{Cause, Service, Task};
 use crate::store::Tx;
-use crate::task_state::TaskState;
-use crate::{allocate, references};
+use crate::tasks::references;
+use crate::tasks::task_state::TaskState;
 
 /// Why an update has failed.
 struct Failure {
@@ -185,7 +186,7 @@ fn roll_back(tx: &mut Tx<'_>, mut service: Service, mut failure: Failure) -> Arc
     };
     let possible = references::check_networks(tx, &previous)
         .and_then(|()| references::check_files(tx, &previous))
-        .and_then(|()| crate::http::routes::check(tx, &previous))
+        .and_then(|()| crate::networking::http::routes::check(tx, &previous))
         .and_then(|()| allocate::check_ports(tx, Some(&service.id), &previous));
     if let Err(error) = possible {
         service.previous_spec = Some(previous);

@@ -1,21 +1,21 @@
-//! Shows a service to [`orch_stack::readiness::judge`].
+//! Shows a service to [`orch_project::readiness::judge`].
 
 use std::time::Duration;
 
 use orch_common::failure::in_short;
-use orch_stack::labels::is_stopped;
-use orch_stack::readiness::{
+use orch_project::labels::is_stopped;
+use orch_project::readiness::{
     self, Desired, FirstStart, Mode, ServiceView, Sleep, TaskView, Update,
 };
 
 use super::predicates::{is_up_to_date, node_of};
 use super::trial::{DEFAULT_DEADLINE, has_trials, probation};
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::service::{ServiceMode, UpdateState, UpdateStatus};
 use crate::objects::task::TaskOwner;
 use crate::objects::{JobRun, Service, ServiceSpec, SleepPhase, StackPlan, Task};
 use crate::store::State;
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
 
 /// A service with all its tasks.
 pub fn service_view(state: &State, service: &Service) -> ServiceView {
@@ -38,7 +38,7 @@ pub fn service_view(state: &State, service: &Service) -> ServiceView {
         is_stopped: is_stopped(&spec.labels, &spec.task.placement.constraints),
         update: service.update_status.as_ref().map(update),
         is_routed: spec.is_routed(),
-        has_probation: has_trials(state, service),
+        has_probation: has_trials(service),
         first_start: None,
         sleep: sleep(state, service),
         start_time: start_time(spec),
@@ -70,8 +70,8 @@ pub fn step_view(state: &State, stored: &StackPlan, index: usize) -> Option<Serv
 
 /// The limits for a routed service that has had no update, and has not served before the plan.
 fn first_start(state: &State, service: &Service, stored: &StackPlan) -> Option<FirstStart> {
-    let (spec, monitor) = (&service.spec, probation(state, service));
-    if !spec.is_routed() || service.update_status.is_some() || !has_trials(state, service) {
+    let (spec, monitor) = (&service.spec, probation(service));
+    if !spec.is_routed() || service.update_status.is_some() || !has_trials(service) {
         return None;
     }
     let serving = state

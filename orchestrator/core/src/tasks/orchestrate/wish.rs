@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::ids::{NodeId, TaskId};
-use crate::objects::{Reason, Takeover, Task};
-use crate::task_state::DesiredState;
-use crate::time::Timestamp;
+use crate::base::ids::{NodeId, TaskId};
+use crate::base::time::Timestamp;
+use crate::objects::{Reason, Task};
+use crate::tasks::task_state::DesiredState;
 
 /// One module's wish for a slot. A module whose request was carried out wishes to keep it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) enum Successor {
     /// wanted stop once it serves.
     After(Timestamp),
     /// The same, but the wanted tasks stop as soon as it is prepared.
-    TakesOver(Timestamp, Takeover),
+    TakesOver(Timestamp, Reason),
     /// As [`Self::After`], but with the spec of this task.
     Like(Timestamp, Arc<Task>),
     /// It starts at once, on this node.

@@ -1,23 +1,22 @@
 //! Keeps new tasks of stacks that can sleep off a full node, until their queue has made room.
 
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 use crate::objects::task::TaskStatus;
-use crate::objects::{Level, Reason, Task};
+use crate::objects::{Reason, Task};
 use crate::store::{State, Tx};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// Whether a task starts only where there is memory for it. The queue has admitted those that wake,
 /// and a replacement after a failure must not wait for other stacks.
 pub(super) fn is_needed(state: &State, task: &Task) -> bool {
-    let reason = task.replaces.as_ref().map(|old| old.reason);
-    let is_deployed = matches!(
-        reason,
-        None | Some(Reason::Command | Reason::Update | Reason::Canary)
-    );
-    is_deployed
-        && task.takeover.is_none()
-        && can_sleep(state, task)
-        && state.level() >= Level::SIXTH
+    let is_deployed = task.replaces.iter().all(|old| {
+        // A restart without a predecessor has only waited for its slot to be free.
+        matches!(
+            old.reason,
+            Reason::Command | Reason::Update | Reason::Canary
+        ) || (old.reason == Reason::Restart && old.task.is_none())
+    });
+    is_deployed && !task.takes_over && can_sleep(state, task)
 }
 
 /// Leaves a task pending. That is stored, so that a sample alone changes nothing.

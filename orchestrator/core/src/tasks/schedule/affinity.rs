@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::may_run_on;
+use crate::base::planted::{self, Fault};
 use crate::objects::node::Availability;
 use crate::objects::{Node, Service, Task};
-use crate::planted::{self, Fault};
 use crate::store::State;
 
 /// The node on which the next task of a grouped service must run: that of the group's oldest task,

@@ -7,9 +7,9 @@ use super::filter;
 use super::nodes::{NodeInfo, index_of};
 use super::rank::Scale;
 use super::request::Request;
-use crate::ids::NodeId;
-use crate::objects::{Level, Service, Task};
-use crate::planted::{self, Fault};
+use crate::base::ids::NodeId;
+use crate::base::planted::{self, Fault};
+use crate::objects::{Service, Task};
 use crate::store::Tx;
 use crate::store::usage::{Demand, Usage};
 
@@ -100,9 +100,7 @@ fn source<'a, 't>(
             expected: own.expected.max(request.demand.expected),
             ..own
         },
-        frees_memory: usage.state().level() >= Level::FOURTH
-            && !has_moved
-            && own.used > place.info.memory.total / 100,
+        frees_memory: !has_moved && own.used > place.info.memory.total / 100,
     }
 }
 

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::filter::{Obstacle, full_disk, has_plugin};
 use super::nodes::NodeInfo;
 use super::request::Request;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::objects::Service;
 use crate::objects::node::{Availability, NodeState};
 use crate::store::usage::Usage;
-use crate::time::Timestamp;
-use crate::volume_binding;
+use crate::volumes::volume_binding;
 
 /// How suitable a node is for a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,9 +78,7 @@ pub(super) fn detail(obstacle: Obstacle, request: &Request, info: &NodeInfo) -> 
             .map(|unfit| unfit.cause.as_str())
             .collect(),
         Obstacle::FullDisk => full_disk(info).unwrap_or_default().to_owned(),
-        Obstacle::Level => {
-            "its orchd is older than the swarm's feature level: upgrade it".to_owned()
-        }
+        Obstacle::Level => "its orchd is older than the cluster's: upgrade it".to_owned(),
         Obstacle::Encryption => {
             let fault = info.node.encryption_fault().unwrap_or_default();
             format!("it cannot carry encrypted networks: {fault}")

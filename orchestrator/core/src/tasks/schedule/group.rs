@@ -11,17 +11,17 @@ use super::request::Request;
 use super::spread::Spread;
 use super::tracked::{self, Destination};
 use super::{admission, filter, volumes};
-use crate::alarm::Alarm;
-use crate::ids::{NodeId, ServiceId};
+use crate::base::alarm::Alarm;
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::task::TaskStatus;
-use crate::objects::{Cause, Level, Problem, Task};
-use crate::planted::{self, Fault};
-use crate::sidecars;
+use crate::objects::{Cause, Problem, Task};
 use crate::store::usage::{Fit, Usage};
 use crate::store::{State, Tx};
-use crate::task_state::TaskState;
-use crate::time::Timestamp;
-use crate::volume_binding::Binding;
+use crate::tasks::sidecars;
+use crate::tasks::task_state::TaskState;
+use crate::volumes::volume_binding::Binding;
 
 /// Up to this many replacements are ranked one by one, each without its own predecessor. More are
 /// ranked together, so that the cost is not tasks times nodes.
@@ -311,8 +311,7 @@ impl Group {
         Binding::of(tx, task).settle_on(tx, &info.node);
         let mut task = Task::clone(task);
         task.awaits_memory_on = None;
-        task.replaces_in_place = tx.level() >= Level::FOURTH
-            && old.is_some_and(|old| old.stops_first && old.node == node);
+        task.replaces_in_place = old.is_some_and(|old| old.stops_first && old.node == node);
         if task.replaces_in_place {
             info.memory = info.memory.without(self.request.demand);
         }

@@ -7,12 +7,12 @@ use super::filter::Obstacle;
 use super::nodes::{NodeInfo, is_recent};
 use super::rank::Predecessor;
 use super::request::Request;
-use crate::ids::{NodeId, ServiceId};
-use crate::objects::{SlotId, Takeover, Task};
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::time::Timestamp;
+use crate::objects::{Reason, SlotId, Task};
 use crate::store::State;
 use crate::store::usage::Usage;
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// The tasks of a service by slot, oldest first.
 pub(super) struct History(BTreeMap<SlotId, Vec<Arc<Task>>>);
@@ -46,7 +46,7 @@ impl History {
         let old = self
             .before(task)
             .find(|old| old.is_wanted() && old.occupies_node());
-        old.filter(|_| task.takeover == Some(Takeover::Update))
+        old.filter(|_| task.takeover() == Some(Reason::Update))
     }
 
     /// The task in the same slot that still uses memory on a node.
@@ -54,7 +54,7 @@ impl History {
         let is_beside = |old: &&Task| old.is_canary == task.is_canary;
         let mut placed = self.before(task).filter(|old| old.occupies_node());
         let old = placed.find(is_beside)?;
-        let is_stopped = !old.is_wanted() || task.takeover == Some(Takeover::Update);
+        let is_stopped = !old.is_wanted() || task.takeover() == Some(Reason::Update);
         Some(Predecessor {
             node: old.node.clone()?,
             demand: usage.demand(old),

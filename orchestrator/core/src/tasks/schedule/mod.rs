@@ -34,14 +34,14 @@ pub use group::Wait;
 pub use preference::{InvalidPreference, Preference};
 pub(crate) use tracked::rank_for_group;
 
-use crate::ids::{NodeId, ServiceId};
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::scope::Scope;
 use crate::objects::task::Placement;
 use crate::objects::{Node, Task};
-use crate::scope::Scope;
-use crate::sidecars;
 use crate::store::Tx;
 use crate::store::usage::Demand;
-use crate::task_state::TaskState;
+use crate::tasks::sidecars;
+use crate::tasks::task_state::TaskState;
 
 use filter::Obstacle;
 use group::Group;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::request::{HostPort, Request};
-use crate::ids::{NodeId, ServiceId};
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::time::Timestamp;
 use crate::objects::task::ResourceAmounts;
 use crate::objects::{GenericResources, Node, Service, Task};
 use crate::store::State;
 use crate::store::usage::{NodeMemory, Usage};
-use crate::time::Timestamp;
 
 /// Number of tasks of a spec that must fail on a node within [`LATELY`] to make it the last choice
 /// for more of them.
@@ -50,7 +50,7 @@ impl NodeInfo {
         let load = state.load(&node.id);
         Self {
             node: Arc::clone(node),
-            is_outdated: node.level() < state.level(),
+            is_outdated: node.is_below(state.level()),
             tasks: load.tasks,
             by_service: BTreeMap::new(),
             memory: usage.memory(node),

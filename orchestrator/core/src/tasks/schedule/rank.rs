@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::nodes::NodeInfo;
 use super::request::Request;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 use crate::store::usage::{Demand, Fit, NodeMemory};
 
 /// The rank of a node: the lowest is preferred.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Preference;
 use super::affinity::group_node;
-use crate::ids::{NodeId, ServiceId};
+use crate::base::ids::{NodeId, ServiceId};
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::net::Protocol;
 use crate::objects::options::Parsed;
@@ -13,9 +13,9 @@ use crate::objects::options::constraint::Constraints;
 use crate::objects::service::ServiceMode;
 use crate::objects::task::{ContainerSpec, LogDriver, ResourceAmounts, TaskSpec};
 use crate::objects::{ContainerOptions, GenericAmounts, Node, Service, SlotId, Task};
-use crate::sidecars::owner_nodes;
 use crate::store::State;
 use crate::store::usage::Demand;
+use crate::tasks::sidecars::owner_nodes;
 
 /// A port that a task uses on its host only.
 pub(super) type HostPort = (Protocol, u16);

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::explain;
+use crate::base::ids::ServiceId;
 use crate::control;
-use crate::fixture::encryption::{faulty, tested};
-use crate::fixture::{Bench, on_network, service_spec};
-use crate::ids::ServiceId;
-use crate::network::Protocol;
+use crate::networking::network::Protocol;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::node::{Availability, NodeDescription, NodeState};
 use crate::objects::options::Parsed;
@@ -16,7 +14,9 @@ use crate::objects::service::{PortConfig, PublishMode};
 use crate::objects::task::LogDriver;
 use crate::objects::{Cluster, HostVolumes, Node, ServiceSpec, Task};
 use crate::store::Tx;
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::encryption::{faulty, tested};
+use crate::testing::fixture::{Bench, on_network, service_spec};
 
 /// Wanted tasks per node.
 fn spread(bench: &Bench, id: &ServiceId, nodes: usize) -> Vec<usize> {

@@ -9,15 +9,15 @@ use super::nodes::{NodeInfo, index_of};
 use super::rank::Scale;
 use super::request::Request;
 use super::volumes;
-use crate::alarm::Alarm;
-use crate::ids::NodeId;
+use crate::base::alarm::Alarm;
+use crate::base::ids::NodeId;
+use crate::base::planted::{self, Fault};
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::{Cause, Problem, Service, Task};
-use crate::planted::{self, Fault};
 use crate::store::Tx;
 use crate::store::usage::Demand;
-use crate::task_state::DesiredState;
-use crate::volume_binding::Binding;
+use crate::tasks::task_state::DesiredState;
+use crate::volumes::volume_binding::Binding;
 
 /// Where a task with tracked volumes goes.
 pub(super) enum Destination {

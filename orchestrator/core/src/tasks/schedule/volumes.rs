@@ -8,13 +8,14 @@ use super::filter::Obstacle;
 use super::history::History;
 use super::nodes::{NodeInfo, index_of};
 use super::request::Request;
-use crate::alarm::Alarm;
-use crate::ids::NodeId;
+use crate::base::alarm::Alarm;
+use crate::base::ids::NodeId;
+use crate::cluster::outage;
 use crate::objects::node::Availability;
 use crate::objects::{Cause, Node, Problem, Task};
 use crate::store::{State, Tx};
-use crate::task_state::DesiredState;
-use crate::{outage, volume_binding};
+use crate::tasks::task_state::DesiredState;
+use crate::volumes::volume_binding;
 
 /// The index of the node with the data that a task's slot used last.
 pub(super) fn home(
@@ -27,7 +28,7 @@ pub(super) fn home(
     if let Some(latest) = claims.max_by_key(|claim| (claim.meta.updated_at, claim.meta.version)) {
         return index_of(nodes, &latest.current.node);
     }
-    // Bind mounts have no claims, nor have volumes below level 4.
+    // Bind mounts have no claims, and a volume gets its claim when a task has started on it.
     let started = history.before(task).filter(|old| old.has_started());
     let last = started.min_by_key(|old| (is_being_deleted(old), !old.is_wanted()))?;
     let index = index_of(nodes, last.node.as_ref()?)?;
@@ -137,7 +138,7 @@ pub(super) fn reason_to_wait(
         | Obstacle::Encryption => (Cause::WaitsForRecovery, task.spec.is_stateful()),
         Obstacle::Resources | Obstacle::HostPort | Obstacle::MaxReplicas => {
             let takes_over =
-                |other: &Task| other.takeover.is_some() && other.desired == DesiredState::Ready;
+                |other: &Task| other.takes_over && other.desired == DesiredState::Ready;
             (
                 Cause::WaitsForRoom,
                 others.any(|other| is_of_slot(other) || !other.is_wanted() || takes_over(other)),

@@ -5,9 +5,9 @@ use proptest::sample::select;
 
 use super::{NODES, nth};
 use crate::control::{self, Switch};
-use crate::fixture::Bench;
-use crate::fixture::encryption::{changing, faulty, tested};
 use crate::objects::encryption::{EncryptionReport, Stage};
+use crate::testing::fixture::Bench;
+use crate::testing::fixture::encryption::{changing, faulty, tested};
 
 /// An encrypted network that no service is on.
 const UNUSED: &str = "encrypted";

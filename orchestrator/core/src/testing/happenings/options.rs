@@ -5,14 +5,14 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::{NODES, nth};
+use crate::cluster::dispatch::{Finding, TaskReport};
 use crate::control;
-use crate::dispatch::{Finding, TaskReport};
-use crate::fixture::{Bench, service_spec, with_labels};
 use crate::objects::options::update::CANARY;
 use crate::objects::task::TaskStatus;
 use crate::objects::{ServiceSpec, Task};
-use crate::orchestrate::rebalance::CALM;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::orchestrate::rebalance::CALM;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::{Bench, service_spec, with_labels};
 
 /// The service that runs swarm-cronjob.
 const ADD_ON: &str = "add-on";

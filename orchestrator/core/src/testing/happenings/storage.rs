@@ -5,15 +5,15 @@ use std::net::IpAddr;
 use proptest::prelude::*;
 
 use super::{Happening, NEEDS, NODES, happening, nth, options};
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
 use crate::control::{self, AddressCommand, Command, VolumeCommand};
-use crate::fixture::faults::with_volume;
-use crate::fixture::{Bench, service_spec, with_labels};
 use crate::objects::floating::{AddressReport, Announce, Claim};
 use crate::objects::operation::{OperationEvent, Progress, RestoreRequest, VolumeReport};
 use crate::objects::service::ServiceMode;
 use crate::objects::{Content, FileKind, FileSpec, ServiceSpec};
-use crate::volume_lifecycle;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{Bench, service_spec, with_labels};
+use crate::volumes::volume_lifecycle;
 
 const REPOSITORY: &str = "offsite";
 const MOVE: (&str, &str) = ("orch.volumes", "move");
@@ -128,7 +128,7 @@ pub(crate) fn happen(bench: &mut Bench, event: Event) {
         }
         Event::Request { volume, kind } => request(bench, volume, kind),
         Event::Report { operation, kind } => report(bench, operation, kind),
-        Event::Copy => bench.change(crate::plan::simulate_copies),
+        Event::Copy => bench.change(crate::cluster::plan::simulate_copies),
         Event::Address { number, kind } => address(bench, [203, 0, 113, number].into(), kind),
     }
 }

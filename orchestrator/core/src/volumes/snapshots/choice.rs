@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 
 use super::catalog::Catalog;
 use super::tags::VolumeSnapshot;
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::backups::Anchor;
 use crate::objects::lineage::{Origin, Timeline};
 use crate::objects::operation::{Fetched, SnapshotChoice};
 use crate::objects::writer::Writer;
-use crate::planted::{self, Fault};
-use crate::time::Timestamp;
 
 /// What the cluster knows of the volume whose snapshot is chosen.
 #[derive(Debug, Clone)]
 pub struct Viewpoint<'a> {
     /// The volume's name.
     pub volume: &'a str,
-    /// `None` if a leader of 0.4.0 has begun the restore.
+    /// Without one, all snapshots count as foreign.
     pub writer: Option<Writer>,
     /// That of its current copy, if there is one.
     pub timeline: Option<&'a Timeline>,
@@ -117,10 +117,9 @@ pub(super) fn offer(reason: &str, other: &VolumeSnapshot) -> String {
 
 impl<'a> From<&'a SnapshotChoice> for Viewpoint<'a> {
     fn from(choice: &'a SnapshotChoice) -> Self {
-        let first = choice.cluster.clone().map(Writer::first);
         Self {
             volume: &choice.volume,
-            writer: choice.writer.clone().or(first),
+            writer: choice.writer.clone(),
             timeline: choice.timeline.as_ref(),
             anchor: choice.anchor.as_ref(),
         }
@@ -336,7 +335,7 @@ impl Viewpoint<'_> {
         matches!(self.relation(snapshot), Relation::Own | Relation::Inherited)
     }
 
-    /// A node of 0.4.0 records no timeline, so the time decides for its snapshots.
+    /// The time decides for a snapshot that records no timeline.
     fn is_of_timeline(&self, snapshot: &VolumeSnapshot) -> bool {
         self.timeline.is_some_and(|own| match &snapshot.timeline {
             Some(timeline) => timeline.id == own.id,

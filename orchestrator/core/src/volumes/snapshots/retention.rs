@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::catalog::Catalog;
 use super::tags::{VolumeSnapshot, utc};
-use crate::ids::{ClusterId, CopyId};
+use crate::base::ids::{ClusterId, CopyId};
+use crate::base::time::Timestamp;
 use crate::objects::Volume;
 use crate::objects::backups::Purpose;
-use crate::time::Timestamp;
 
 /// The number of snapshots to keep, by restic's name of the period.
 pub type Rules = BTreeMap<String, u32>;

@@ -3,18 +3,26 @@
 //! restic also stores a snapshot that lacks files, and deleting or retagging one needs the
 //! exclusive lock. So a backup ends with a *receipt*: a tiny snapshot, written when those of all
 //! its volumes have succeeded. A snapshot whose backup has no receipt is not complete.
+//!
+//! Repositories cannot be rewritten, so the snapshots of all releases are parsed here:
+//!
+//! | Made by | Its tags | It is read as |
+//! |---|---|---|
+//! | 0.4.0 | name only the volume | complete, and of an unknown timeline |
+//! | up to 0.5.0 | have no sequence number | number 0, which is before all others of its writer |
+//! | 0.6.0, with a name | have a false `timeline` | of the timeline in `real-timeline` |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{ClusterId, CopyId, PlanId};
+use crate::base::ids::{ClusterId, CopyId, PlanId};
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::backups::{BackupSet, DeploymentStamp, FoundSnapshot, ProjectStamp, Purpose};
 use crate::objects::lineage::{Origin, Timeline};
 use crate::objects::operation::Stamp;
 use crate::objects::writer::Position;
-use crate::planted::{self, Fault};
-use crate::time::Timestamp;
 
 /// The tag of receipts.
 pub const RECEIPT: &str = "receipt";
@@ -24,7 +32,7 @@ const BACKUP: &str = "backup";
 const TIMELINE: &str = "timeline";
 /// In nanoseconds since the epoch.
 const TIMELINE_BEGAN: &str = "timeline-began";
-/// The timeline of a named snapshot, whose tag [`TIMELINE`] is only for orchd 0.5.0.
+/// It overrides [`TIMELINE`], and is only read.
 const REAL_TIMELINE: &str = "real-timeline";
 const PROJECT: &str = "project";
 const DEPLOYMENT: &str = "deployment";
@@ -149,12 +157,7 @@ fn project_tags(project: &ProjectStamp) -> Vec<String> {
     tags
 }
 
-fn is_named(project: &ProjectStamp) -> bool {
-    project.set.iter().any(|set| set.name.is_some())
-}
-
-/// The host name in a writer's snapshots, which thus depend on no node. orchd 0.5.0 takes the ID
-/// for a cluster's, and so keeps writers apart too.
+/// The host name in a writer's snapshots, which thus depend on no node.
 pub fn host(writer: &ClusterId) -> String {
     format!("{HOST_PREFIX}{writer}")
 }
@@ -180,15 +183,8 @@ impl Upload {
         let project = self.stamp.as_ref().and_then(|of| of.project.as_deref());
         tags.extend(project.into_iter().flat_map(project_tags));
         if let Some(timeline) = timeline {
-            let (mut id, mut began_at) = (&timeline.id, timeline.began_at.as_nanos());
-            if project.is_some_and(is_named) {
-                // orchd 0.5.0 knows no names, but keeps the last snapshot of each timeline. It
-                // restores one of another timeline by default only if that began later.
-                tags.push(format!("{REAL_TIMELINE}={id}"));
-                (id, began_at) = (&self.id, began_at.saturating_add(1));
-            }
-            tags.push(format!("{TIMELINE}={id}"));
-            tags.push(format!("{TIMELINE_BEGAN}={began_at}"));
+            tags.push(format!("{TIMELINE}={}", timeline.id));
+            tags.push(format!("{TIMELINE_BEGAN}={}", timeline.began_at.as_nanos()));
             tags.extend((timeline.origin == Origin::Empty).then(|| STARTED_EMPTY.to_owned()));
         }
         if let Some(stamp) = &self.stamp {
@@ -233,9 +229,9 @@ pub struct VolumeSnapshot {
     pub time: Timestamp,
     /// `None` if orchd has not made it.
     pub cluster: Option<ClusterId>,
-    /// `None` if a node or a leader of 0.4.0 took part.
+    /// `None` if it records none.
     pub timeline: Option<SnapshotTimeline>,
-    /// The ID of its [`Upload`]. `None` for 0.4.0, whose snapshots count as complete.
+    /// The ID of its [`Upload`]. Without one, it needs no receipt.
     pub backup: Option<String>,
     /// The bytes of its files.
     pub size: Option<u64>,
@@ -245,11 +241,11 @@ pub struct VolumeSnapshot {
     pub position: Option<Position>,
     /// The writers from which its own descends.
     pub predecessors: Vec<ClusterId>,
-    /// `None` before 0.6.0.
+    /// `None` if it records none.
     pub purpose: Option<Purpose>,
     /// The other volumes that its backup has saved, even if their snapshots are gone.
     pub companions: BTreeSet<String>,
-    /// `None` outside of projects, and before 0.6.0.
+    /// `None` if it records no project.
     pub project: Option<ProjectStamp>,
 }
 
@@ -296,7 +292,8 @@ impl VolumeSnapshot {
 
     /// Whether it belongs to a named backup of a project, which only a user deletes.
     pub fn is_named(&self) -> bool {
-        self.project.as_ref().is_some_and(is_named)
+        let mut sets = self.project.iter().flat_map(|project| &project.set);
+        sets.any(|set| set.name.is_some())
     }
 
     /// The deployment of its project that ran when it was made.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::ids::{ClusterId, CopyId};
+use crate::base::ids::{ClusterId, CopyId, PlanId};
+use crate::base::time::Timestamp;
 use crate::objects::Volume;
-use crate::objects::backups::Purpose;
+use crate::objects::backups::{BackupSet, ProjectStamp, Purpose};
 use crate::objects::lineage::{Origin, Timeline};
 use crate::objects::operation::Stamp;
 use crate::objects::writer::{Fork, Writer};
-use crate::time::Timestamp;
 
 const OWN: u128 = 1;
 const OTHER: u128 = 2;
@@ -109,7 +109,7 @@ impl Repository {
         catalog.with_receipts(&expired).join(" ")
     }
 
-    /// A backup of level 6, which is made after all earlier ones, whatever its `time` says.
+    /// A numbered backup, which is made after all earlier ones, whatever its `time` says.
     fn stamped(self, line: &[u128], time: u64, purpose: Purpose) -> Self {
         let upload = Upload {
             stamp: Some(Stamp {
@@ -303,6 +303,49 @@ fn retention_spares_what_a_restore_may_need() {
         assert_eq!(repository.expired("last", 1), expected, "{case}");
     }
     assert_eq!(two().expired("fortnightly", 1), "");
+}
+
+#[test]
+fn named_snapshot_has_its_true_timeline_and_stays_with_the_tags_of_any_release() {
+    let first = &timeline(0, Origin::Existing);
+    let set = BackupSet {
+        id: PlanId::from_random(1),
+        name: Some("before".to_owned()),
+        volumes: 1,
+    };
+    let project = ProjectStamp {
+        stack: "shop".to_owned(),
+        deployment: None,
+        set: Some(set),
+    };
+    let upload = Upload {
+        stamp: Some(Stamp {
+            writer: writer(&[OWN]),
+            sequence: 1,
+            purpose: Purpose::Scheduled,
+            project: Some(project.into()),
+        }),
+        ..Repository::upload(1)
+    };
+    let (tags, own) = (
+        upload.tags("db", Some(first)),
+        format!("timeline={}", first.id),
+    );
+    // 0.6.0 spares a snapshot that has these.
+    for key in ["project=", "set=", "set-volumes=", "name="] {
+        assert!(tags.iter().any(|tag| tag.starts_with(key)), "{key}");
+    }
+    let mut released = tags.clone();
+    *released.iter_mut().find(|tag| **tag == own).unwrap() = format!("timeline={}", upload.id);
+    released.push(format!("real-{own}"));
+    for tags in [tags, released] {
+        let named = Repository::default().add("db", OWN, 1, tags);
+        let named = named.add("receipt", OWN, 1, upload.receipt_tags(&BTreeMap::new()));
+        let read = VolumeSnapshot::all(&named.0).remove(0);
+        assert_eq!(read.timeline.unwrap().id, first.id);
+        let later = named.by(&[OWN], 2).by(&[OWN], 3);
+        assert_eq!(later.expired("last", 1), "db002 receipt002");
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::catalog::Catalog;
 use super::choice::{Chosen, NoChoice, Viewpoint, offer};
 use super::tags::VolumeSnapshot;
-use crate::ids::FileId;
+use crate::base::ids::FileId;
 use crate::objects::operation::Restore;
 
 impl Viewpoint<'_> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::faults::{has_failed_storage, possible_writer};
 use super::sightings::{self, awaited_nodes};
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::planted::{self, Fault};
 use crate::objects::lease::Lease;
 use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
@@ -12,7 +13,6 @@ use crate::objects::operation::Phase;
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind};
 use crate::objects::{Node, Operation, Task, Volume, VolumeCopy};
-use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
 
 /// The tracked volumes of a task and of its placement group, with their operation.

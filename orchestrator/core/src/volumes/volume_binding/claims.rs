@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::objects::task::TaskOwner;
-use crate::objects::{ClaimKey, Level, Meta, Node, Service, Task, Volume, VolumeClaim, VolumeCopy};
+use crate::objects::{ClaimKey, Meta, Node, Service, Task, Volume, VolumeClaim, VolumeCopy};
 use crate::store::{ObjectKey, State, Tx};
 
 /// Slots of a job that get claims. A job may have millions, each of which runs once.
@@ -71,7 +71,7 @@ pub fn describe_switch(state: &State, claim: &VolumeClaim) -> Option<String> {
 
 /// Records that a task has started on its node's copies.
 pub(crate) fn record_start(tx: &mut Tx<'_>, task: &Task) {
-    if task.spec.container.mounts.is_empty() || tx.level() < Level::FOURTH {
+    if task.spec.container.mounts.is_empty() {
         return;
     }
     let node = task.node.as_ref().and_then(|id| tx.node(id)).cloned();

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use super::group::Group;
-use crate::lease::is_member;
 use crate::objects::node::StorageFault;
 use crate::objects::{Task, Volume};
 use crate::store::State;
+use crate::volumes::lease::is_member;
 
 /// Whether a lasting fault of its node keeps a volume's tasks from working. Tasks outlive their
 /// engine, and a recovery would lose their writes for nothing while all of them run.

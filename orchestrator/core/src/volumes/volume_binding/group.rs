@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
 use crate::objects::volume::VolumeUser;
 use crate::objects::{Service, Task, Volume};
 use crate::store::State;

@@ -1,5 +1,5 @@
 //! Which node has a task's data. The scheduler and the orchestrators ask these questions, and
-//! [`crate::volume_lifecycle`] changes the answers.
+//! [`crate::volumes::volume_lifecycle`] changes the answers.
 //!
 //! | Module | Subject |
 //! |---|---|

@@ -93,7 +93,7 @@ pub(crate) fn newest<'a>(seen: &[Sighting<'a>]) -> Option<Sighting<'a>> {
 }
 
 fn outranks(copy: &DiskCopy, other: &DiskCopy) -> bool {
-    // Staged copies have no lineage. Markers of 0.4.0 only say that a copy was replaced.
+    // Without a lineage, a copy is either staged, or its marker says whether it was replaced.
     let is_known_to_be_old = other.lineage.is_none() && other.state != DiskState::Active;
     is_known_to_be_old || copy.supersedes(&other.id, other.generation())
 }

@@ -6,7 +6,7 @@ use super::group::Group;
 use crate::objects::operation::OperationKind;
 use crate::objects::{Operation, Reason, Task};
 use crate::store::State;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// Whether every replica of a move is prepared on the target, and no job would be interrupted.
 pub(crate) fn may_stop(state: &State, operation: &Operation, tasks: &[Arc<Task>]) -> bool {

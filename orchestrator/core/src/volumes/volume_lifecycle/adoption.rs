@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use super::recovery::{Source, Survivor, best_sources};
 use super::{change, eligibility, moves, operations};
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
+use crate::base::time::Timestamp;
 use crate::objects::lease::{Lease, Loss};
 use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, CurrentCopy};
 use crate::objects::{Node, Volume};
-use crate::schedule::may_run_on;
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::{self, Group, possible_writer};
+use crate::tasks::schedule::may_run_on;
+use crate::volumes::volume_binding::{self, Group, possible_writer};
 
 /// A copy of each volume of a group, all on one node.
 pub(super) struct Adoption {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::adoption::Adoption;
 use super::{backups, busy, eligibility, leases, moves, operations};
-use crate::alarm::Alarm;
-use crate::ids::CopyId;
+use crate::base::alarm::Alarm;
+use crate::base::ids::CopyId;
 use crate::objects::lease::Failures;
 use crate::objects::operation::{Restore, RestoreRequest, Work};
 use crate::store::Tx;
-use crate::volume_binding::Group;
+use crate::volumes::volume_binding::Group;
 
 /// The service is down, so a recovery is retried this much more often than a move.
 const URGENCY: u32 = 12;

@@ -7,7 +7,11 @@ use std::time::Duration;
 use super::new_secrets::check_backup_target;
 use super::repositories::{self, is_being_created};
 use super::{Need, Waits, busy, change, find, history, moves, operations, tracking, unreadable};
-use crate::ids::{CopyId, FileId, NodeId, TaskId};
+use crate::base::ids::{CopyId, FileId, NodeId, TaskId};
+use crate::base::planted::{self, Fault};
+use crate::base::refusal::ControlError;
+use crate::base::scope::{Scope, Unit};
+use crate::base::time::Timestamp;
 use crate::objects::backups::{ProjectStamp, Purpose};
 use crate::objects::mount::Mount;
 use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
@@ -15,12 +19,8 @@ use crate::objects::options::volumes::{BACKUP, BackupMethod, Consistency, REPOSI
 use crate::objects::timetable::Timetable;
 use crate::objects::volume::BackupPlan;
 use crate::objects::{FileKind, Repository, Service, Volume};
-use crate::planted::{self, Fault};
-use crate::refusal::ControlError;
-use crate::scope::{Scope, Unit};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::{Group, unavailability};
+use crate::volumes::volume_binding::{Group, unavailability};
 
 /// A backup is late this long after its time, or at the next time if that is earlier.
 const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
@@ -43,7 +43,7 @@ fn parse_secret(state: &State, name: &str) -> Result<(FileId, Repository), Strin
     })?;
     let repository = Repository::parse(&secret.spec.data.0)
         .map_err(|error| format!("secret {name} does not describe a repository: {error}"))?;
-    crate::cluster_backup::separation::check_file(state, &secret.spec)?;
+    crate::cluster::cluster_backup::separation::check_file(state, &secret.spec)?;
     Ok((secret.id.clone(), repository))
 }
 
@@ -467,13 +467,11 @@ pub(super) fn choice(state: &State, request: &RestoreRequest) -> Result<Snapshot
     let repository = (request.repository.clone())
         .or_else(|| repositories::default_repository(state, volume?))
         .ok_or("no backup of it is known: name its repository's secret with --from")?;
-    let writer = state.cluster().map(|cluster| cluster.writer());
     Ok(SnapshotChoice {
         secret: find_repository(state, &repository)?,
         volume: request.name.clone(),
         id: (request.snapshot.clone()).or_else(|| planted_snapshot(volume?)),
-        cluster: writer.as_ref().map(|writer| writer.id().clone()),
-        writer,
+        writer: state.cluster().map(|cluster| cluster.writer()),
         anchor: volume.and_then(|volume| volume.backups.anchor.clone()),
         is_companion: false,
         timeline: volume.and_then(|volume| volume.timeline().cloned()),

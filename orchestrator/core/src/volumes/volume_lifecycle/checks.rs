@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{change, first_backup, operations, repositories, verification};
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
 use crate::objects::Operation;
 use crate::objects::backups::Verified;
 use crate::objects::operation::{Check, Goal, OperationEvent, Work};

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use super::moves;
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 use crate::objects::volume::VolumeUser;
 use crate::store::usage::{Demand, Fit};
 use crate::store::{State, Tx};
-use crate::volume_binding::Group;
+use crate::volumes::volume_binding::Group;
 
 /// `home` while the group fits there beside all that sleeps, because a move takes time and disk
 /// space. Otherwise the node with the most memory left. The group is taken to need as much as its

@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use super::operations::{self, CANCELED};
 use super::{Need, backups, change, clone_placement, find, tracking};
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::refusal::ControlError;
 use crate::objects::cloning::{CloneOrder, Cloning};
 use crate::objects::operation::{OperationKind, Restore, RestoreRequest, Work};
 use crate::objects::options::volumes::{CONSISTENCY, Consistency};
 use crate::objects::volume::{CopyStatus, Outcome};
 use crate::objects::{Labels, Volume};
-use crate::refusal::ControlError;
 use crate::store::{State, Tx};
-use crate::volume_binding::{Group, awaited_nodes, unavailability};
+use crate::volumes::volume_binding::{Group, awaited_nodes, unavailability};
 
 /// A volume to fill.
 #[derive(Debug, Clone)]

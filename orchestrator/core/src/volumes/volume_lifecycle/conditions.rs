@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{eligibility, moves, other_user};
+use crate::base::planted::{self, Fault};
 use crate::objects::node::Availability;
 use crate::objects::operation::{OperationKind, Phase, Work};
 use crate::objects::{Cause, Operation, Reason, Task};
-use crate::planted::{self, Fault};
-use crate::schedule::may_run_on;
 use crate::store::State;
-use crate::task_state::TaskState;
-use crate::volume_binding::{self, Group, may_write};
+use crate::tasks::schedule::may_run_on;
+use crate::tasks::task_state::TaskState;
+use crate::volumes::volume_binding::{self, Group, may_write};
 
 /// An operation outlasts a short outage, unless it has stopped its tasks or is about to.
 pub(super) fn node_fault(

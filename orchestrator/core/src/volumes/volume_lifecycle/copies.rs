@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::change;
-use crate::alarm::Alarm;
-use crate::ids::{CopyId, NodeId};
+use crate::base::alarm::Alarm;
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::planted::{self, Fault};
 use crate::objects::operation::CopyEvent;
 use crate::objects::volume::{CopyStatus, Fate, OldCopy};
 use crate::objects::{Node, Task, Volume, VolumeCopy};
-use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
-use crate::volume_binding::Group;
+use crate::volumes::volume_binding::Group;
 
 /// How long the source of a verified move is kept.
 const GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::default_repository;
-use crate::ids::ClusterId;
+use crate::base::ids::ClusterId;
 use crate::objects::repository::Location;
-use crate::snapshots::{Catalog, Chosen, NoChoice, Viewpoint};
 use crate::store::State;
+use crate::volumes::snapshots::{Catalog, Chosen, NoChoice, Viewpoint};
 
 /// The snapshots in the repository of a secret.
 #[derive(Debug, Clone)]

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::base::time::Timestamp;
+use crate::objects::Volume;
 use crate::objects::lease::Loss;
 use crate::objects::lineage::Origin;
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::{RECOVER_MAX_LOSS, Recover};
 use crate::objects::volume::{Fate, Snapshot};
-use crate::objects::{Level, Volume};
 use crate::store::State;
-use crate::time::Timestamp;
-use crate::volume_binding::{Group, possible_writer};
+use crate::volumes::volume_binding::{Group, possible_writer};
 
 /// How long a new schedule or timeline may wait for its first backup without being a problem.
 const FIRST_BACKUP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -116,7 +116,6 @@ fn volume_obstacle(state: &State, volume: &Volume) -> Option<String> {
         return Some(format!("{host} is back"));
     };
     let node = state.node(&place.node);
-    let is_downgraded = node.is_some_and(|node| node.level() < Level::FIFTH);
     // Such a node has reported the loss itself, and reports the end of its tasks.
     let is_up = node.is_some_and(|node| node.may_serve());
     if revocation.is_canceled {
@@ -125,7 +124,7 @@ fn volume_obstacle(state: &State, volume: &Volume) -> Option<String> {
         Some("the cluster was restored, so a newer copy may exist".to_owned())
     } else if is_up && (lease.is_enforced || possible_writer(state, volume).is_none()) {
         None
-    } else if !lease.is_enforced || is_downgraded {
+    } else if !lease.is_enforced {
         Some(format!(
             "{host} has not confirmed its lease, so its tasks may still be writing"
         ))

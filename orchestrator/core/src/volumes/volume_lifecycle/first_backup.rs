@@ -1,4 +1,4 @@
-//! Checks a volume's new repository, and takes the first backup of a schedule. Level 6.
+//! Checks a volume's new repository, and takes the first backup of a schedule.
 //!
 //! Otherwise a wrong password would show only at the first scheduled time, and a service that has
 //! started without its backed-up data would never show at all.
@@ -10,15 +10,15 @@ use super::backups::{self, Order};
 use super::{
     Need, Waits, change, checks, history, last_backup, operations, repositories, unreadable,
 };
-use crate::ids::{CopyId, ServiceId};
+use crate::base::ids::{CopyId, ServiceId};
+use crate::base::time::Timestamp;
 use crate::objects::backups::{FirstBackup, FirstStep, FoundSnapshot, Purpose};
 use crate::objects::lineage::Origin;
 use crate::objects::operation::{Check, Expectation, Goal, RestoreRequest};
 use crate::objects::options::volumes::{BACKUP, Consistency};
-use crate::objects::{Level, Operation, Volume};
+use crate::objects::{Operation, Volume};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::{Group, unavailability};
+use crate::volumes::volume_binding::{Group, unavailability};
 
 /// A database without a health check counts as running before it can serve a hook's dump.
 const HOOK_DELAY: Duration = Duration::from_secs(15);
@@ -58,7 +58,7 @@ fn is_being_surveyed(state: &State, name: &str) -> bool {
 /// `None` if the volume gets no backups now.
 fn wanted(state: &State, volume: &Volume) -> Option<FirstBackup> {
     let repository = backups::method(state, volume).repository;
-    let is_off = state.level() < Level::SIXTH || state.is_rehearsal() || repository.is_empty();
+    let is_off = state.is_rehearsal() || repository.is_empty();
     if is_off || backups::has_driver_options(state, volume) {
         return None;
     }

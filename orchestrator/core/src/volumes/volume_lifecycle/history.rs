@@ -3,27 +3,25 @@
 use std::time::Duration;
 
 use super::{backups, change, repositories};
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::backups::{Anchor, FirstStep, FoundSnapshot, ProjectStamp, Purpose, Snapshot};
 use crate::objects::lineage::Origin;
 use crate::objects::operation::{
     Fetched, OperationKind, RestoreRequest, SnapshotChoice, Stamp, Work,
 };
 use crate::objects::writer::{Position, RemovedVolume};
-use crate::objects::{Cluster, Level, Operation, Volume};
-use crate::planted::{self, Fault};
+use crate::objects::{Cluster, Operation, Volume};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::Group;
+use crate::volumes::volume_binding::Group;
 
 /// If a removal is forgotten, its volume's backups are only offered once more.
 const MAX_REMOVED_VOLUMES: usize = 256;
 
-/// The present point in the cluster's history. `None` while an older leader may take over, whose
-/// backups would have no sequence number and so count as older.
+/// The present point in the cluster's history.
 fn position(state: &State) -> Option<Position> {
     let writer = state.cluster()?.writer();
-    // The lost nodes of a restored cluster keep its level down until they are removed.
-    (state.level() >= Level::SIXTH || !writer.forks.is_empty()).then(|| Position {
+    Some(Position {
         writer: writer.id().clone(),
         sequence: state.version() + 1,
     })
@@ -37,7 +35,7 @@ pub(super) fn stamp(
 ) -> Option<Stamp> {
     Some(Stamp {
         writer: state.cluster()?.writer(),
-        sequence: position(state).map_or(0, |position| position.sequence),
+        sequence: position(state)?.sequence,
         purpose,
         project: project.map(Box::new),
     })
@@ -98,7 +96,7 @@ pub(super) fn saved(
     }
 }
 
-/// Records the snapshot that a volume's new copy was made from. An older node does not report it.
+/// Records the snapshot that a volume's new copy was made from.
 pub(super) fn restored(
     state: &State,
     volume: &mut Volume,

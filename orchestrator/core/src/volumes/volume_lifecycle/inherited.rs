@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::defaults;
-use crate::ids::ClusterId;
+use crate::base::ids::ClusterId;
 use crate::objects::writer::Writer;
-use crate::snapshots::{Catalog, Relation, VolumeSnapshot};
 use crate::store::State;
+use crate::volumes::snapshots::{Catalog, Relation, VolumeSnapshot};
 
 /// The snapshots that a user wants deleted.
 #[derive(Debug, Clone, Default)]
@@ -73,7 +73,7 @@ pub fn removable<'a>(
 
 fn refuse_unrelated(own: &Writer, catalog: &Catalog, writer: &ClusterId) -> Result<(), String> {
     let snapshots = catalog.volumes().flat_map(|name| catalog.of(name));
-    // A node of 0.5.0 does not tag the cluster, so one snapshot with the tag is enough.
+    // A snapshot may lack the tag of its cluster, so one with the tag is enough.
     let clusters = BTreeSet::from_iter(
         snapshots
             .filter(|snapshot| snapshot.writer() == Some(writer))

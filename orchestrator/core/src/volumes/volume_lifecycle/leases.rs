@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::change;
-use crate::ids::{LeaseId, NodeId};
-use crate::lease::{Grant, Grants};
+use crate::base::ids::{LeaseId, NodeId};
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::Volume;
 use crate::objects::lease::{Lease, Revocation};
 use crate::objects::node::NodeState;
 use crate::objects::options::volumes::Recover;
 use crate::objects::volume::CopyStatus;
-use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::{Group, has_failed_storage};
+use crate::volumes::lease::{Grant, Grants};
+use crate::volumes::volume_binding::{Group, has_failed_storage};
 
 /// Time for the packets that were sent just before a lease ended.
 const MARGIN: Duration = Duration::from_secs(1);

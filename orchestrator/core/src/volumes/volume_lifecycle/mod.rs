@@ -79,14 +79,14 @@ pub use warnings::{Departure, left_behind};
 
 use std::collections::BTreeSet;
 
-use crate::alarm::{Alarm, Alarms, Clockwork};
-use crate::ids::{CopyId, NodeId};
+use crate::base::alarm::{Alarm, Alarms, Clockwork};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::refusal::ControlError;
+use crate::base::scope::{Scope, Unit};
 use crate::objects::Volume;
 use crate::objects::operation::{CopyEvent, VolumeReport};
-use crate::refusal::ControlError;
-use crate::scope::{Scope, Unit};
 use crate::store::{State, Tx};
-use crate::volume_binding::Group;
+use crate::volumes::volume_binding::Group;
 
 /// What a volume can wait for that depends on volumes and services outside of its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -263,7 +263,7 @@ pub(crate) fn busy(state: &State, volume: &Volume) -> Option<String> {
 fn unreadable(state: &State, volume: &Volume) -> Option<String> {
     let node = volume.owner().and_then(|id| state.node(id));
     let unfit = node.and_then(|node| node.unfit.as_ref());
-    let reason = crate::volume_binding::unavailability(state, volume)
+    let reason = crate::volumes::volume_binding::unavailability(state, volume)
         .or_else(|| Some(format!("its node is unfit: {}", unfit?.cause)))
         .or_else(|| (!volume.is_present()).then(|| "no task has used it yet".to_owned()));
     busy(state, volume).or_else(|| Some(format!("volume {}: {}", volume.name, reason?)))

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use super::operations::{self, retry_delay};
 use super::{Need, Waits, change, find, unreadable};
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::planted::{self, Fault};
+use crate::base::refusal::ControlError;
 use crate::objects::node::Availability;
 use crate::objects::operation::Work;
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{OperationKind, Retry};
 use crate::objects::{Node, Service, Volume};
-use crate::orchestrate::drain_order;
-use crate::planted::{self, Fault};
-use crate::refusal::ControlError;
-use crate::schedule::{self, may_run_on};
 use crate::store::{State, Tx};
-use crate::volume_binding::{Group, other_slot_is_moving};
+use crate::tasks::orchestrate::drain_order;
+use crate::tasks::schedule::{self, may_run_on};
+use crate::volumes::volume_binding::{Group, other_slot_is_moving};
 
 /// Automatic moves in which one node takes part at a time. They share its disk and its link.
 const MOVES_PER_NODE: usize = 2;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::conditions::{has_stopped, node_fault, outage_behind_job, task_fault};
 use super::{change, checks, eligibility, first_backup, history, leases, recovery, repositories};
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::planted::{self, Fault};
 use crate::objects::backups::Purpose;
 use crate::objects::lineage::Origin;
 use crate::objects::operation::{OperationEvent, Phase, Work};
@@ -14,11 +15,10 @@ use crate::objects::volume::{
     CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry,
 };
 use crate::objects::{Meta, Operation, Task, Volume, VolumeCopy};
-use crate::orchestrate::drain_order;
-use crate::planted::{self, Fault};
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::TaskState;
-use crate::volume_binding::{self, Group, may_stop};
+use crate::tasks::orchestrate::drain_order;
+use crate::tasks::task_state::TaskState;
+use crate::volumes::volume_binding::{self, Group, may_stop};
 
 const FIRST_RETRY: Duration = Duration::from_secs(60);
 const MAX_RETRY: Duration = Duration::from_secs(3600);

@@ -7,14 +7,14 @@ use super::conditions::{has_stopped, node_fault};
 use super::queue::withdraw_unrequested_backups;
 use super::repositories::is_being_created;
 use super::{backups, busy, default_repository, find, history, operations, unreadable};
-use crate::ids::{CopyId, PlanId};
+use crate::base::ids::{CopyId, PlanId};
 use crate::objects::backups::{ProjectStamp, Purpose};
 use crate::objects::operation::{Phase, Restore, RestoreRequest, Work};
 use crate::objects::options::volumes::Consistency;
 use crate::objects::volume::CopyStatus;
 use crate::objects::{Operation, Volume};
 use crate::store::{State, Tx};
-use crate::volume_binding::{Group, awaits_lease, unavailability};
+use crate::volumes::volume_binding::{Group, awaits_lease, unavailability};
 
 /// Why a volume's node can neither read it nor put it in place, however long one waits.
 pub(crate) fn fault(state: &State, volume: &Volume) -> Option<String> {

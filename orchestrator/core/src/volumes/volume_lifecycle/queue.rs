@@ -1,15 +1,14 @@
-//! Lets a user's move, backup or restore wait for the operation before it. Level 5.
+//! Lets a user's move, backup or restore wait for the operation before it.
 
 use super::operations::{self, CANCELED};
 use super::{Need, backups, change, clones, find, history, moves, repositories, verification};
-use crate::ids::CopyId;
-use crate::objects::Level;
+use crate::base::ids::CopyId;
+use crate::base::refusal::ControlError;
 use crate::objects::backups::Purpose;
 use crate::objects::operation::{QueuedRequest, Request};
 use crate::objects::volume::{OperationKind, Outcome};
-use crate::refusal::ControlError;
 use crate::store::{Entropy, State, Tx};
-use crate::volume_binding::Group;
+use crate::volumes::volume_binding::Group;
 
 /// Begins an operation, and returns its ID. Fails if its volumes are busy.
 pub(crate) fn begin(tx: &mut Tx<'_>, request: &Request) -> Result<CopyId, ControlError> {
@@ -52,9 +51,10 @@ fn awaits_repository(state: &State, request: &Request) -> bool {
         return false;
     };
     let own = || Some(backups::method(state, state.volume(name)?).repository);
-    state.level() >= Level::SIXTH
-        && (repository.clone().or_else(own))
-            .is_some_and(|secret| repositories::is_being_created(state, &secret))
+    repository
+        .clone()
+        .or_else(own)
+        .is_some_and(|secret| repositories::is_being_created(state, &secret))
 }
 
 fn begin_as(tx: &mut Tx<'_>, request: &Request, id: CopyId) -> Result<(), ControlError> {

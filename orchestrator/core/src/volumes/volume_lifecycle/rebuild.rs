@@ -6,15 +6,15 @@
 
 use super::operations::{self, RESTORED};
 use super::{change, clones};
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
 use crate::objects::disk::{DiskCopy, DiskState};
-use crate::objects::lineage::{Lineage, Origin, Timeline};
+use crate::objects::lineage::Origin;
 use crate::objects::volume::{CopyStatus, CurrentCopy, Fate, OldCopy};
 use crate::objects::{Node, Volume, VolumeCopy};
-use crate::planted::{self, Fault};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::{self, Sighting};
+use crate::volumes::volume_binding::{self, Sighting};
 
 /// Gives up everything that the state says about disks, because it may be outdated.
 pub(crate) fn distrust_records(tx: &mut Tx<'_>) {
@@ -58,7 +58,6 @@ pub(super) fn follow_disks(tx: &mut Tx<'_>, name: &str, seen: &[Sighting<'_>]) {
     let (now, former_owner) = (tx.now(), owner(tx));
     let was_unverified = tx.volume_by_name(name).is_some_and(|old| old.is_unverified);
     change(tx, name, |state, volume| {
-        begin_lineage(volume, seen, now);
         mark_rehearsal(state, volume);
         if volume.operation.is_none() {
             follow_rejoined_node(state, volume, seen);
@@ -125,39 +124,6 @@ fn mark_rehearsal(state: &State, volume: &mut Volume) {
 fn find_copy<'a>(seen: &[Sighting<'a>], current: &CurrentCopy) -> Option<&'a DiskCopy> {
     let mut own = seen.iter().filter(|own| own.node.id == current.place.node);
     Some(own.find(|own| own.copy.id == current.id)?.copy)
-}
-
-/// Gives a lineage to a copy that a leader of 0.4.0 has made current, or whose lineage it has lost.
-fn begin_lineage(volume: &mut Volume, seen: &[Sighting<'_>], now: Timestamp) {
-    let Some(current) = volume.current.as_mut() else {
-        return;
-    };
-    if current.lineage.is_some() {
-        return;
-    }
-    let mut timeline = None;
-    for old in volume.old_copies.iter_mut() {
-        let reported = seen.iter().find(|sighting| sighting.copy.id == old.id);
-        let lineage = reported.and_then(|sighting| sighting.copy.lineage.as_ref());
-        if let Some(lineage) = lineage.filter(|_| !volume.is_unverified) {
-            old.generation = lineage.generation;
-            if matches!(old.fate, Fate::Moved { .. }) {
-                timeline = Some(lineage.timeline.clone());
-            }
-        }
-    }
-    let own = find_copy(seen, current).and_then(|copy| copy.lineage.clone());
-    let mut lineage = own.unwrap_or_else(|| {
-        Lineage::first(timeline.unwrap_or_else(|| Timeline {
-            id: current.id.clone(),
-            origin: Origin::Existing,
-            began_at: now,
-        }))
-    });
-    for old in &volume.old_copies {
-        lineage.supersede(&old.id, old.generation);
-    }
-    current.lineage = Some(lineage);
 }
 
 /// Follows the current copy to the node that its host has become by leaving and joining again.

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::time::Timestamp;
+use crate::cluster::outage::GRACE_PERIOD;
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{CopyStatus, Fate};
 use crate::objects::{Task, Volume, VolumeCopy};
-use crate::orchestrate;
-use crate::outage::GRACE_PERIOD;
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::{self, Group, possible_writer};
+use crate::tasks::orchestrate;
+use crate::volumes::volume_binding::{self, Group, possible_writer};
 
 /// Where a lost volume's data comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::defaults::{self, Contents, Pick};
 use super::recovery::{Source, best_sources, lost_volumes};
 use super::{describe_passed_over, first_backup, history};
-use crate::ids::ClusterId;
+use crate::base::ids::ClusterId;
+use crate::base::planted::{self, Fault};
+use crate::base::time::Timestamp;
+use crate::objects::Volume;
 use crate::objects::backups::FirstStep;
-use crate::objects::{Level, Volume};
-use crate::planted::{self, Fault};
-use crate::snapshots::{NoChoice, Relation, VolumeSnapshot};
 use crate::store::State;
-use crate::time::Timestamp;
-use crate::volume_binding::{self, Group};
+use crate::volumes::snapshots::{NoChoice, Relation, VolumeSnapshot};
+use crate::volumes::volume_binding::{self, Group};
 
 /// What a recovery does.
 #[derive(Debug, Default)]
@@ -37,12 +37,6 @@ pub struct Skipped {
     pub reason: String,
     /// Whether tasks run without its data.
     pub is_needed: bool,
-}
-
-/// Whether the leader, whichever manager that is, can restore several named volumes in one step.
-pub fn can_restore_together(state: &State) -> bool {
-    let mut managers = state.nodes().filter(|node| node.manager.is_some());
-    state.level() >= Level::SIXTH || managers.all(|node| node.level() >= Level::SIXTH)
 }
 
 impl<'a> Plan<'a> {
@@ -126,9 +120,6 @@ impl<'a> Plan<'a> {
         let Some(lead) = self.picks.get(name) else {
             return BTreeMap::new();
         };
-        if !can_restore_together(state) {
-            return BTreeMap::new();
-        }
         let owner = |name| state.volume(name).and_then(|volume| volume.owner());
         let group = Group::of(state, [name]);
         let members = group.volumes().map(|member| &member.name);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::change;
-use crate::ids::{FileId, NodeId};
+use crate::base::ids::{FileId, NodeId};
 use crate::objects::operation::{Expectation, Goal, Work};
 use crate::objects::repository::Location;
 use crate::objects::{FileKind, Operation, Repository, StoredFile, Volume};
@@ -23,7 +23,7 @@ pub(super) fn is_known(state: &State, secret: &FileId) -> bool {
     let Some(wanted) = location_by_id(state, secret) else {
         return false;
     };
-    // A record of 0.4.0 has only the secret's name.
+    // A record without locations has only the secret's name.
     let of_last_backup = |volume: &Volume| {
         let last = volume.backups.last.as_ref()?;
         let secret = state.file_by_name(FileKind::Secret, &last.repository)?;

@@ -7,8 +7,10 @@ use std::time::Duration;
 use orch_common::labels::STOPPED_REPLICAS;
 
 use super::{change, names, rebuild};
-use crate::ids::{CopyId, NodeId};
-use crate::network::policy::ONE_OFF;
+use crate::base::ids::{CopyId, NodeId};
+use crate::base::scope::Scope;
+use crate::base::time::Timestamp;
+use crate::networking::network::policy::ONE_OFF;
 use crate::objects::disk::DiskState;
 use crate::objects::lineage::Origin;
 use crate::objects::mount::Mount;
@@ -16,12 +18,10 @@ use crate::objects::options::files::FilesMode;
 use crate::objects::options::volumes::Policy;
 use crate::objects::service::{ServiceMode, UpdateOrder};
 use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind, VolumeUser};
-use crate::objects::{Level, Node, Service, ServiceSpec, Task, Volume, VolumeCopy};
-use crate::scope::Scope;
+use crate::objects::{Node, Service, ServiceSpec, Task, Volume, VolumeCopy};
 use crate::store::{ObjectKey, State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
-use crate::volume_binding::{self, Group, Sighting};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding::{self, Group, Sighting};
 
 const OUTCOME_LIFETIME: Duration = Duration::from_secs(60);
 /// For more volumes than this, reading all reports once is faster than asking each node for each.
@@ -29,9 +29,6 @@ const FEW_VOLUMES: usize = 32;
 
 /// Brings the records in line with the services and their tasks.
 pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
-    if tx.level() < Level::FOURTH {
-        return;
-    }
     let has_mounts = |service: &&Arc<Service>| !service.spec.task.container.mounts.is_empty();
     for service in Vec::from_iter(scope.services(tx).filter(has_mounts).cloned()) {
         add_user(tx, &service);
@@ -203,8 +200,8 @@ fn note_stopped_users(state: &State, volume: &mut Volume) {
         .users
         .iter()
         .filter_map(|user| state.service(&user.service));
-    volume.has_stopped_user = state.level() >= Level::SIXTH
-        && services.any(|service| service.spec.labels.contains_key(STOPPED_REPLICAS));
+    volume.has_stopped_user =
+        services.any(|service| service.spec.labels.contains_key(STOPPED_REPLICAS));
 }
 
 /// Lets another node have a new volume if no container was ever created for it, as after a failed

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use crate::objects::mount::Mount;
 use crate::objects::service::{ServiceMode, UpdateState};
 use crate::objects::{Node, Service, SlotId, Task};
-use crate::orchestrate::{cron, replica_slots};
-use crate::schedule::may_run_on;
 use crate::store::State;
-use crate::task_state::DesiredState;
+use crate::tasks::orchestrate::{cron, replica_slots};
+use crate::tasks::schedule::may_run_on;
+use crate::tasks::task_state::DesiredState;
 
 /// The names of the volumes whose users are asked for.
 type Names<'a> = BTreeSet<&'a str>;

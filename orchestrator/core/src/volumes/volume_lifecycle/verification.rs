@@ -1,17 +1,17 @@
-//! Has a node read a volume's default snapshot back, by command or on a schedule. Level 6.
+//! Has a node read a volume's default snapshot back, by command or on a schedule.
 //!
 //! That can take hours, so it does not occupy the volume: moves and backups continue beside it.
 
 use std::sync::Arc;
 
 use super::{backups, change, checks, find, operations};
-use crate::alarm::Alarm;
-use crate::ids::CopyId;
+use crate::base::alarm::Alarm;
+use crate::base::ids::CopyId;
+use crate::base::refusal::ControlError;
 use crate::objects::backups::{Verification, Verified};
 use crate::objects::operation::{Check, Goal, RestoreRequest};
 use crate::objects::options::volumes::{REPOSITORY, VERIFY};
-use crate::objects::{Level, Operation, Volume};
-use crate::refusal::ControlError;
+use crate::objects::{Operation, Volume};
 use crate::store::{State, Tx};
 
 /// The verification of a volume that is in progress.
@@ -45,7 +45,7 @@ fn begin(tx: &mut Tx<'_>, volume: &Volume) -> Result<CopyId, String> {
     let worker = owner
         .into_iter()
         .chain(tx.nodes().filter(|node| node.manager.is_some()))
-        .find(|node| node.may_serve() && node.level() >= Level::SIXTH)
+        .find(|node| node.may_serve())
         .map(|node| node.id.clone())
         .ok_or("neither its node nor a manager is ready")?;
     let goal = Goal::Verify;

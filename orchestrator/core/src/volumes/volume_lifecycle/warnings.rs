@@ -1,12 +1,12 @@
 //! Says which data a drain or the removal of a node would leave behind.
 
 use super::moves;
+use crate::base::time::Timestamp;
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::Policy;
 use crate::objects::{Node, Volume};
 use crate::store::{Entropy, State, Tx};
-use crate::time::Timestamp;
-use crate::volume_binding::{self, Group};
+use crate::volumes::volume_binding::{self, Group};
 
 /// What is about to happen to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 use std::task::Poll;
 
 use clap::Parser as _;
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::ClusterSpec;
 use orch_core::objects::node::{Availability, NodeDescription};
 use orch_core::store::State;
@@ -94,7 +94,7 @@ impl Host for Surroundings {
             passed.map_err(EngineError::Refused)?;
             Ok(NodeDescription {
                 data_path_address: Some(data_path.advertised),
-                level: orch_core::level::Level::CURRENT,
+                level: orch_core::cluster::level::Level::CURRENT,
                 host: orchd_node::host::identity(),
                 ..NodeDescription::default()
             })

@@ -5,9 +5,9 @@ use orch_core::objects::token::Role::Admin;
 use std::fs;
 use std::net::TcpListener;
 
+use orch_core::base::time::Timestamp;
 use orch_core::control::Command as Change;
 use orch_core::objects::ClusterSpec;
-use orch_core::time::Timestamp;
 
 use super::super::*;
 use super::NOTHING;

@@ -5,8 +5,8 @@ use orch_core::objects::token::Role::Admin;
 use std::net::TcpListener;
 use std::sync::atomic::Ordering;
 
+use orch_core::base::ids::NodeId;
 use orch_core::control::Command as Change;
-use orch_core::ids::NodeId;
 use orch_core::objects::NodeSpec;
 
 use super::super::*;
@@ -167,8 +167,21 @@ fn failed_manager_component_starts_again_while_the_tasks_go_on() {
 }
 
 #[test]
-fn manager_with_a_full_disk_waits_for_room_while_the_tasks_go_on() {
+fn sole_manager_starts_again_although_its_disk_is_full() {
     let mut host = TestHost::founder();
+    host.surroundings.disk_is_full.store(true, Ordering::SeqCst);
+    let failure = Failure::managing("raft has failed".to_owned());
+    host.does(async |owner| owner.recover(failure).await);
+    host.does(async |owner| owner.try_again().await);
+    assert!(manages(&host.membership()));
+}
+
+#[test]
+fn manager_with_a_full_disk_waits_for_room_while_the_tasks_go_on() {
+    let founder = TestHost::founder();
+    let mut host = TestHost::in_background();
+    let request = host.join_request(&founder, Role::Manager);
+    host.does(async |owner| owner.join(request).await).unwrap();
     let is_full = &Arc::clone(&host.surroundings).disk_is_full;
     is_full.store(true, Ordering::SeqCst);
     let failure = Failure::managing("raft has failed".to_owned());

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use orch_core::network::policy::{Finding, Server, Traffic};
-use orch_core::network::{DesiredNetwork, Frontend, Sources, Vni};
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
+use orch_core::networking::network::policy::{Finding, Server, Traffic};
+use orch_core::networking::network::{DesiredNetwork, Frontend, Sources, Vni};
 
 use super::{Cluster, Host, Packet, Transport};
 use crate::policy::resolved::is_reserved;

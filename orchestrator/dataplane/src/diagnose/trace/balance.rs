@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use orch_core::network::{Backend, GroupKind, Pool, Protocol};
+use orch_core::networking::network::{Backend, GroupKind, Pool, Protocol};
 use orch_ebpf_common::Algorithm;
 
 use super::{Host, Packet, Transport};

@@ -13,8 +13,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use orch_core::network::{Backend, DesiredNetwork, Family, Frontend, Pool, Protocol, Vni};
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
+use orch_core::networking::network::{
+    Backend, DesiredNetwork, Family, Frontend, Pool, Protocol, Vni,
+};
 use orch_ebpf_common::{Address, DropReason};
 
 use crate::maps::targets::Ejection;

@@ -5,7 +5,7 @@ mod nat;
 
 use std::net::IpAddr;
 
-use orch_core::network::{Family, Frontend, Pool, Protocol, Subnet, Vni};
+use orch_core::networking::network::{Family, Frontend, Pool, Protocol, Subnet, Vni};
 use orch_ebpf_common::{Address, DropReason};
 
 use super::access::{self, admits};

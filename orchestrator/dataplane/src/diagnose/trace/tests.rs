@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use orch_core::ids::NetworkId;
-use orch_core::network::{OverlayNetwork, Sources, Subnet};
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::{OverlayNetwork, Sources, Subnet};
 
 use super::*;
 

@@ -1,8 +1,10 @@
 //! Tests that following single entries leads to the same maps as comparing everything.
 
-use orch_core::difference::Differ as _;
-use orch_core::ids::NetworkId;
-use orch_core::network::{self, Backend, Frontend, OverlayNetwork, Pool, Protocol, Subnet, Vni};
+use orch_core::base::difference::Differ as _;
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::{
+    self, Backend, Frontend, OverlayNetwork, Pool, Protocol, Subnet, Vni,
+};
 use orch_ebpf_common::{EndpointKey, FrontendKey};
 use proptest::prelude::*;
 

@@ -1,7 +1,9 @@
 //! Tests the wanted content of the maps, for small desired states.
 
-use orch_core::network::Protocol;
-use orch_core::network::{Backend as CoreBackend, Frontend as CoreFrontend, OverlayNetwork, Pool};
+use orch_core::networking::network::Protocol;
+use orch_core::networking::network::{
+    Backend as CoreBackend, Frontend as CoreFrontend, OverlayNetwork, Pool,
+};
 use orch_ebpf_common::Sandbox;
 use orch_ebpf_common::{Be16, Frontend};
 
@@ -158,7 +160,7 @@ fn networks_beyond_the_limit_of_a_container_are_left_out() {
 #[test]
 fn networks_are_written_with_their_subnets_and_flags() {
     let network = OverlayNetwork {
-        id: orch_core::ids::NetworkId::from_random(1),
+        id: orch_core::base::ids::NetworkId::from_random(1),
         name: "sandbox".to_owned(),
         subnets: vec![network::Subnet {
             range: "10.0.10.0/24".parse().unwrap(),

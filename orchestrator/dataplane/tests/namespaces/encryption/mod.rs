@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpStream};
 use std::time::Instant;
 
-use orch_core::key_change::Question;
-use orch_core::network::Protocol;
+use orch_core::networking::key_change::Question;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::encryption::Encryption;
 
 use crate::capture::SECRET;

@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 
 use nix::sys::socket::{setsockopt, sockopt};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_core::objects::encryption::Encryption;
 use orch_dataplane::Reached;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
 
-use orch_core::network::{Algorithm, Canary, Locality, Protocol};
+use orch_core::networking::network::{Algorithm, Canary, Locality, Protocol};
 use orch_dataplane::Targets;
 use orch_dataplane::trace::{self, Packet, Sender, Transport};
 use orch_ebpf_common::Load;

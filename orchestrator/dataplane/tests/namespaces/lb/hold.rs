@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::thread;
 
-use orch_core::network::{Protocol, SleepGate, Until};
-use orch_core::sleep::Attempt;
+use orch_core::networking::network::{Protocol, SleepGate, Until};
+use orch_core::projects::sleep::Attempt;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Host, Lab, Namespace, overlay, overlay_v6, underlay, underlay_v6};

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Lab, underlay_v6};

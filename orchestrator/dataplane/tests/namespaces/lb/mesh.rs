@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_dataplane::{DropReason, FlowDecision, FlowEntry, FlowExit, FlowOrigin};
 
 use crate::cluster::{Cluster, PORT, PUBLISHED};

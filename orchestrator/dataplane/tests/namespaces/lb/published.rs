@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Lab, underlay, underlay_v6};

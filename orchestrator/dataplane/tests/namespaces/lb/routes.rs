@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use orch_core::network::{Backend, Frontend, Pool};
+use orch_core::networking::network::{Backend, Frontend, Pool};
 use orch_core::objects::encryption::Encryption;
 
 use crate::cluster::{Cluster, PORT};

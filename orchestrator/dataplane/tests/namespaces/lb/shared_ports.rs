@@ -6,7 +6,7 @@
 use std::io::Read as _;
 use std::net::{IpAddr, Shutdown, TcpListener, TcpStream};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Container, Lab, Namespace, overlay, overlay_v6, underlay, underlay_v6};

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 
 use nix::sys::socket::{setsockopt, sockopt::UdpGsoSegment};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED};
 use crate::lab::{Lab, Namespace, underlay_v6};

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant, SystemTime};
 
 use ipnet::IpNet;
-use orch_core::network::{Protocol, Rate, Until};
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
+use orch_core::networking::network::{Protocol, Rate, Until};
 use orch_dataplane::DropReason;
 use xtask_base::wait::patient;
 

@@ -6,8 +6,8 @@ use std::net::{IpAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 
 use nix::sys::socket::{Shutdown, shutdown};
-use orch_core::network::policy::{Owner, Policy};
-use orch_core::network::{Backend, Frontend, Pool, Vni};
+use orch_core::networking::network::policy::{Owner, Policy};
+use orch_core::networking::network::{Backend, Frontend, Pool, Vni};
 use orch_dataplane::DnsAnswer;
 use proptest::sample::select;
 use proptest::test_runner::TestRunner;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
-use orch_core::network::policy::{Owner, Policy};
-use orch_core::network::{Backend, Frontend, Pool, Protocol};
+use orch_core::networking::network::policy::{Owner, Policy};
+use orch_core::networking::network::{Backend, Frontend, Pool, Protocol};
 use orch_core::objects::encryption::Encryption;
 use orch_dataplane::DropReason;
 use orch_dataplane::trace::{self, Outcome, Packet, Sender, Transport};

@@ -8,7 +8,7 @@ mod revoking;
 
 use std::net::IpAddr;
 
-use orch_core::network::policy::{Identity, Owner, Policy};
+use orch_core::networking::network::policy::{Identity, Owner, Policy};
 use orch_core::objects::ServiceOptions;
 use orch_core::objects::options::Parsed;
 use orch_dataplane::{DnsAnswer, DropReason};

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_dataplane::{DnsAnswer, DropReason};
 
 use super::{drops, learn};

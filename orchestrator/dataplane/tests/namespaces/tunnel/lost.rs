@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read as _};
 use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream};
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
 use crate::lab::{Host, Lab, overlay, overlay_v6, underlay_v6};

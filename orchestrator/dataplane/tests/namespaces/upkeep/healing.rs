@@ -1,7 +1,7 @@
 //! Entries of the maps that another program deletes, changes or adds.
 
 use aya::maps::{HashMap, Map, MapData};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_ebpf_common::{Address, Endpoint, EndpointKey, Vni};
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};

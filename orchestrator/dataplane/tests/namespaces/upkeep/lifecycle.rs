@@ -10,7 +10,7 @@ use std::time::Instant;
 use aya::maps::{HashMap, MapData};
 use aya::programs::links::{FdLink, PinnedLink};
 use aya::programs::loaded_links;
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_dataplane::{DataPlane, Purpose};
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use aya::EbpfLoader;
 use aya::programs::tc::TcAttachOptions;
 use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_dataplane::Purpose;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use aya::maps::MapInfo;
 use aya::programs::links::{FdLink, PinnedLink};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_dataplane::TableSizes;
 use orch_ebpf_common::LAYOUT_VERSION;
 use orch_ebpf_common::flow::FLOW_ENTRIES;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::Context as _;
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
 use orch_dataplane::wireguard::{OwnKeys, PrivateKey};
 use orchd_trust::seal::Seal;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub struct Keys {
     pub own: OwnKeys,
     /// In DER.
     pub certificate: Vec<u8>,
-    /// See [`orch_core::key_change::LatestTime`].
+    /// See [`orch_core::networking::key_change::LatestTime`].
     #[serde(default)]
     pub latest_time: Timestamp,
 }

@@ -1,7 +1,7 @@
 //! Owns this host's keys for encrypted networks: reports the public ones with the state of the
 //! tunnel, and changes them whenever the node gets a new certificate or its clock was set back.
 //!
-//! [`orch_core::key_change`] decides on the steps of a change.
+//! [`orch_core::networking::key_change`] decides on the steps of a change.
 
 mod barriers;
 mod keys;
@@ -11,9 +11,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::key_change::{self, LatestTime, Progress};
+use orch_core::networking::key_change::{self, LatestTime, Progress};
+use orch_core::networking::reach::Reach;
 use orch_core::objects::encryption::{EncryptionReport, HostKeys, Stage};
-use orch_core::reach::Reach;
 use orch_dataplane::EncryptedTunnel;
 use orch_dataplane::wireguard::OwnKeys;
 use orchd_link::ManagerClient;

@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use orch_core::reach::{Reach, Test, WHILE_FAILING};
+use orch_core::networking::reach::{Reach, Test, WHILE_FAILING};
 use orch_dataplane::{EncryptedTunnel, Reached};
 
 use crate::netplane::{NetPlane, NetPlaneError, probe};

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::objects::FileMount;
 use sha2::{Digest as _, Sha256};
 
@@ -121,7 +121,7 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::ids::FileId;
+    use orch_core::base::ids::FileId;
     use orch_core::objects::FileKind;
 
     use super::*;

@@ -6,7 +6,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use orch_core::fitness::HostFault;
+use orch_core::cluster::fitness::HostFault;
 use orchd_loops::{Round, tick};
 use tokio::sync::watch;
 

@@ -1,7 +1,7 @@
 //! Checks whether this node can work, and reports that to the leader.
 //!
 //! The engine, the disks and the tunnels are probed independently, because a probe may never
-//! return. [`orch_core::fitness::report_fitness`] draws the conclusions.
+//! return. [`orch_core::cluster::fitness::report_fitness`] draws the conclusions.
 
 mod check;
 mod disk;
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use orch_core::fitness::FitnessReport;
+use orch_core::cluster::fitness::FitnessReport;
 use orch_core::objects::node::StorageFault;
 use orchd_link::ManagerClient;
 use orchd_link::reported::Reported;
@@ -213,7 +213,7 @@ fn conclusion(host: Status, tunnels: Status) -> Option<FitnessReport> {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::fitness::HostFault;
+    use orch_core::cluster::fitness::HostFault;
 
     use super::*;
 

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::network::Announce;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::networking::network::Announce;
 use orch_core::objects::floating::{AddressReports, Obstacle};
 use orchd_link::ManagerClient;
 use orchd_loops::round;
@@ -62,7 +62,7 @@ async fn follow_session(plane: &NetPlane, client: &ManagerClient) {
 async fn report(plane: &NetPlane, client: &ManagerClient, outcomes: &Outcomes, has_hook: bool) {
     let (mut of_plane, mut of_hook) = (plane.address_reports(), outcomes.subscribe());
     let mut connections = client.connections();
-    // A cluster without floating IPs gets no reports, so its leader may be of an older release.
+    // A cluster without floating IPs gets no reports.
     let mut known = Some(AddressReports::new());
     loop {
         let mut reports = of_plane.borrow_and_update().clone();

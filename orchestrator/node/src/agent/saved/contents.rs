@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use orch_core::ids::FileId;
+use orch_core::base::ids::FileId;
 use orch_core::objects::{Content, FileSpec, StoredFile};
 use orchd_trust::durable;
 use orchd_trust::seal::Seal;

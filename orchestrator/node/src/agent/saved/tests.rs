@@ -4,8 +4,8 @@ use std::os::unix::fs::DirEntryExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::ids::{FileId, NetworkId};
-use orch_core::network::{DesiredNetwork, OverlayNetwork, Vni};
+use orch_core::base::ids::{FileId, NetworkId};
+use orch_core::networking::network::{DesiredNetwork, OverlayNetwork, Vni};
 use orch_core::objects::encryption::Encryption;
 use orch_core::objects::{FileKind, FileSpec, StoredFile};
 
@@ -127,29 +127,6 @@ fn changes_that_the_whole_assignment_contains_are_skipped_after_a_crash() {
     saved.save_whole(assignment(3, 3)).unwrap();
     std::fs::write(changes_in(place.folder.path()), changes).unwrap();
     assert_eq!(place.saved(1).load().unwrap(), Some(assignment(3, 3)));
-}
-
-#[test]
-fn assignment_of_an_older_release_is_loaded_and_then_replaced() {
-    let place = Place::new();
-    place.saved(1).save(&assignment(1, 1)).unwrap();
-    let (new, old) = (
-        whole_in(place.folder.path()),
-        released_in(place.folder.path()),
-    );
-    std::fs::rename(&new, &old).unwrap();
-    let mut saved = place.saved(1);
-    assert_eq!(saved.load().unwrap(), Some(assignment(1, 1)));
-    saved.save(&assignment(2, 2)).unwrap();
-    assert!(!old.exists());
-    assert_eq!(place.saved(1).load().unwrap(), Some(assignment(2, 2)));
-    saved.save(&assignment(3, 3)).unwrap();
-    // The older release was installed again for a while.
-    std::fs::copy(&new, &old).unwrap();
-    let mut saved = place.saved(1);
-    assert_eq!(saved.load().unwrap(), Some(assignment(2, 2)));
-    saved.save(&assignment(4, 4)).unwrap();
-    assert_eq!(place.saved(1).load().unwrap(), Some(assignment(4, 4)));
 }
 
 #[test]

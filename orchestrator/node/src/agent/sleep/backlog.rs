@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use orch_core::sleep::{ActivityReport, Backlog, Probe, REPORT_PERIOD};
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
+use orch_core::projects::sleep::{ActivityReport, Backlog, Probe, REPORT_PERIOD};
 use tokio::sync::watch;
 
 use crate::netplane::NetPlane;

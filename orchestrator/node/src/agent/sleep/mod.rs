@@ -8,9 +8,9 @@ mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NodeId;
-use orch_core::sleep::ActivityReport;
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::projects::sleep::ActivityReport;
 use orchd_link::ManagerClient;
 use orchd_loops::{Loops, round};
 use tokio::sync::watch;

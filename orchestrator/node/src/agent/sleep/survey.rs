@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_core::dispatch::Assignment;
-use orch_core::ids::NodeId;
-use orch_core::network::{SleepGate, SleepPhase};
+use orch_core::base::ids::NodeId;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::networking::network::{SleepGate, SleepPhase};
 use orch_core::objects::sleep::Client;
 use orch_core::objects::task::TaskOwner;
-use orch_core::sleep::{self, Activity, ActivityReport, REPORT_PERIOD};
+use orch_core::projects::sleep::{self, Activity, ActivityReport, REPORT_PERIOD};
 use orchd_loops::{Loop, round};
 use tokio::sync::watch;
 

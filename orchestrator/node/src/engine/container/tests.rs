@@ -1,8 +1,8 @@
 //! Rules of turning a task into the engine's container request.
 
 use bollard::models::RestartPolicyNameEnum;
-use orch_core::ids::{ServiceId, TaskId};
-use orch_core::network::{Subnet, Vni};
+use orch_core::base::ids::{ServiceId, TaskId};
+use orch_core::networking::network::{Subnet, Vni};
 use orch_core::objects::network::NetworkSpec;
 use orch_core::objects::task::{
     DnsConfig, LogDriver, NetworkAttachmentConfig, ResourceAmounts, Resources, TaskSpec, Ulimit,

@@ -1,7 +1,7 @@
 //! Ports that containers ask for, and those that they have.
 
-use orch_core::ids::NetworkId;
-use orch_core::network::Vni;
+use orch_core::base::ids::NetworkId;
+use orch_core::networking::network::Vni;
 use orch_core::objects::network::NetworkSpec;
 
 use super::super::protocol::Call;

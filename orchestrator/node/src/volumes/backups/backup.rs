@@ -6,25 +6,25 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow};
-use orch_core::ids::{CopyId, FileId};
+use orch_core::base::ids::{CopyId, FileId};
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Repository;
 use orch_core::objects::disk::StagingSource;
 use orch_core::objects::operation::{Backup, OperationEvent, Phase, Progress, Restore};
 use orch_core::objects::options::volumes::Consistency;
-use orch_core::snapshots::{self, Retention, Upload, VolumeSnapshot};
-use orch_core::time::Timestamp;
+use orch_core::volumes::snapshots::{self, Retention, Upload, VolumeSnapshot};
 use orch_units::decimal_size;
 use orchd_trust::durable;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::check::catalog;
-use super::copier::Copier;
 use super::freeze::Pause;
-use super::layout::{Description, MARKER, sync_file_system};
 use super::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic, Tree};
 use super::retention::Target;
-use super::worker::{Worker, guard_disk};
-use super::{Layout, on_disk};
+use crate::volumes::layout::{Description, MARKER, sync_file_system};
+use crate::volumes::transfer::copier::Copier;
+use crate::volumes::worker::{Worker, guard_disk};
+use crate::volumes::{Layout, on_disk};
 
 const RECEIPT_TEXT: &str = "orchd writes a receipt when all snapshots with the same tag backup=ID \
                             are complete. Delete it only with them.\n";
@@ -39,7 +39,7 @@ fn too_long(limit: Duration) -> anyhow::Error {
 
 /// The local copies of a backup. It has none if restic reads the live files.
 #[derive(Default)]
-pub(super) struct Captured {
+pub(crate) struct Captured {
     /// Also empty after a restart of orchd.
     pub copiers: Vec<Copier>,
     /// How long the containers were frozen.
@@ -47,7 +47,7 @@ pub(super) struct Captured {
 }
 
 impl Worker {
-    pub(super) async fn back_up(&self, backup: &Backup) -> Result<()> {
+    pub(crate) async fn back_up(&self, backup: &Backup) -> Result<()> {
         let waiting = || "waiting for other backups".to_owned();
         let _job = self
             .with_progress(waiting, self.volumes.jobs.backups.acquire())
@@ -182,7 +182,7 @@ impl Worker {
         Ok(directory)
     }
 
-    pub(super) fn repository(&self, secret: &FileId) -> Result<Repository> {
+    pub(crate) fn repository(&self, secret: &FileId) -> Result<Repository> {
         let assignment = self.volumes.assignment();
         let secret = assignment.files.iter().find(|file| file.id == *secret);
         let secret = secret.context("the repository's secret was removed")?;
@@ -212,7 +212,7 @@ impl Worker {
     }
 
     /// Completes a local copy while every container with one of the volumes is frozen.
-    pub(super) async fn copy_paused(&self, limit: Duration) -> Result<Captured> {
+    pub(crate) async fn copy_paused(&self, limit: Duration) -> Result<Captured> {
         let (mut copiers, ..) = self.pre_copy(true).await?;
         let (names, mut permits) = (&self.operation.copied_volumes(), Vec::new());
         for name in names {
@@ -252,7 +252,7 @@ impl Worker {
         Ok(captured)
     }
 
-    pub(super) async fn restore(&self, restore: &Restore) -> Result<()> {
+    pub(crate) async fn restore(&self, restore: &Restore) -> Result<()> {
         if self.phase() == Phase::Preparing {
             self.fetch_all(restore).await?;
         }

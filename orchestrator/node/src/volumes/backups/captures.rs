@@ -1,7 +1,7 @@
 //! Keeps the local copy of a successful backup, so that the next one copies only what has changed.
 //!
 //! On the disk, a kept capture is trash that the sweep spares. Only this process knows what is in
-//! it, so after a crash, a restart or a downgrade it is deleted and never trusted. A backup takes
+//! it, so after a crash or a restart it is deleted and never trusted. A backup takes
 //! it out of the list before it writes to it, and one that fails does not put it back.
 
 use std::collections::BTreeMap;
@@ -11,21 +11,21 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use anyhow::Result;
-use orch_core::agent::capture::{Provenance, has_room};
-use orch_core::dispatch::Assignment;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::tasks::agent::capture::{Provenance, has_room};
 use orchd_loops::tick;
 use orchd_trust::durable;
 
-use super::scan::Baseline;
-use super::{Layout, Volumes, on_disk};
+use crate::volumes::scan::Baseline;
+use crate::volumes::{Layout, Volumes, on_disk};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Inodes may store whole seconds, so restic could miss a second change within this time.
 const CLOCK_MARGIN: Duration = Duration::from_secs(2);
 
 /// A capture between two backups.
-pub(super) struct Capture {
+pub(crate) struct Capture {
     pub layout: Layout,
     /// The backup that has left it.
     pub operation: CopyId,
@@ -38,7 +38,7 @@ pub(super) struct Capture {
 }
 
 /// What a backup knows about the capture that it has taken over.
-pub(super) struct Inherited {
+pub(crate) struct Inherited {
     pub provenance: Provenance,
     /// The token of its baseline.
     pub since: u64,
@@ -64,7 +64,7 @@ impl Capture {
 
 /// By volume. The lock is held during disk operations, so all methods block.
 #[derive(Default)]
-pub(super) struct Captures(Mutex<BTreeMap<String, Capture>>);
+pub(crate) struct Captures(Mutex<BTreeMap<String, Capture>>);
 
 impl Captures {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Capture>> {
@@ -72,7 +72,7 @@ impl Captures {
     }
 
     /// Whether the sweep must spare this trash.
-    pub(super) fn contains(&self, path: &Path) -> bool {
+    pub(crate) fn contains(&self, path: &Path) -> bool {
         self.lock().values().any(|capture| capture.path() == path)
     }
 
@@ -114,7 +114,7 @@ impl Drop for Captures {
 }
 
 impl Volumes {
-    pub(super) async fn keep_capture(&self, name: String, capture: Capture) -> io::Result<()> {
+    pub(crate) async fn keep_capture(&self, name: String, capture: Capture) -> io::Result<()> {
         let (captures, assignment) = (Arc::clone(&self.captures), self.assignment());
         let keeping = on_disk(move || {
             if capture.is_useful(&name, &assignment) && capture.has_room() {
@@ -126,7 +126,7 @@ impl Volumes {
     }
 
     /// Makes a volume's kept capture, if it has one, the partial copy of a backup.
-    pub(super) async fn inherit_capture(
+    pub(crate) async fn inherit_capture(
         &self,
         operation: &CopyId,
         name: &str,
@@ -148,7 +148,7 @@ impl Volumes {
         }))
     }
 
-    pub(super) async fn release_captures(
+    pub(crate) async fn release_captures(
         &self,
         must_go: impl Fn(&str, &Capture) -> bool + Send + 'static,
     ) {
@@ -159,7 +159,7 @@ impl Volumes {
     }
 
     /// Deletes the captures that have lost their purpose or their room. Never ends.
-    pub(super) async fn watch_captures(&self) {
+    pub(crate) async fn watch_captures(&self) {
         let has_schedule = |assignment: &Assignment| {
             (assignment.volumes.values()).any(|volume| volume.backups.plan.is_some())
         };

@@ -3,20 +3,20 @@
 use anyhow::{Context as _, Result, bail};
 use orch_core::objects::Repository;
 use orch_core::objects::operation::{Check, Expectation, Goal, OperationEvent, SnapshotChoice};
-use orch_core::snapshots::{Catalog, Viewpoint};
+use orch_core::volumes::snapshots::{Catalog, Viewpoint};
 use orch_units::decimal_size;
 
 use super::restic::{Failure, IfMissing, Restic};
-use super::worker::Worker;
+use crate::volumes::worker::Worker;
 
 /// All snapshots of a repository that can be read.
-pub(super) async fn catalog(restic: &Restic) -> Result<Catalog> {
+pub(crate) async fn catalog(restic: &Restic) -> Result<Catalog> {
     let listing = restic.readable_snapshots(&[]).await?;
     Ok(Catalog::new(&listing.snapshots, listing.unreadable))
 }
 
 impl Worker {
-    pub(super) async fn check(&self, check: &Check) -> Result<()> {
+    pub(crate) async fn check(&self, check: &Check) -> Result<()> {
         let repository = self.repository(&check.subject.secret)?;
         let event = match check.goal {
             Goal::Survey(expected) => self.survey(&check.subject, repository, expected).await?,

@@ -1,20 +1,20 @@
 //! Clones: the capture that a backup would upload becomes the staged copy of a new volume.
 
 use anyhow::{Context as _, Result, ensure};
-use orch_core::agent::capture::space_for_clone;
 use orch_core::objects::Labels;
 use orch_core::objects::cloning::{CloneOrder, Cloning};
 use orch_core::objects::operation::Phase;
 use orch_core::objects::ownership::{COPY_OF, labels_of_copy};
+use orch_core::tasks::agent::capture::space_for_clone;
 use orch_units::decimal_size;
 use orchd_trust::durable;
 
-use super::layout::DATA;
-use super::worker::Worker;
-use super::{Layout, disk_usage, on_disk};
+use crate::volumes::layout::DATA;
+use crate::volumes::worker::Worker;
+use crate::volumes::{Layout, disk_usage, on_disk};
 
 impl Worker {
-    pub(super) async fn clone_volumes(&self, cloning: &Cloning) -> Result<()> {
+    pub(crate) async fn clone_volumes(&self, cloning: &Cloning) -> Result<()> {
         // The leader may have committed what an earlier run of orchd has completed.
         if self.is_sealed().await? {
             return self
@@ -77,7 +77,7 @@ impl Worker {
         Ok(renaming.await?)
     }
 
-    pub(super) fn clone_order(&self, name: &str) -> Option<CloneOrder> {
+    pub(crate) fn clone_order(&self, name: &str) -> Option<CloneOrder> {
         self.volumes
             .assignment()
             .volumes
@@ -87,7 +87,7 @@ impl Worker {
     }
 
     /// The labels of the volume `name`, which gets the data of `source` with these `labels`.
-    pub(super) fn labels_of_copy(&self, labels: Labels, source: &str, name: &str) -> Labels {
+    pub(crate) fn labels_of_copy(&self, labels: Labels, source: &str, name: &str) -> Labels {
         let Some(mut of_mount) = self.clone_order(name).and_then(|order| order.labels) else {
             return labels_of_copy(labels, source, name);
         };
@@ -95,7 +95,7 @@ impl Worker {
         of_mount
     }
 
-    pub(super) async fn check_space_for_clone(&self, layout: &Layout, bytes: u64) -> Result<()> {
+    pub(crate) async fn check_space_for_clone(&self, layout: &Layout, bytes: u64) -> Result<()> {
         let root = layout.root().to_owned();
         if let Some((free, total)) = on_disk(move || Ok(orch_content::disk_space(&root))).await? {
             let needed = space_for_clone(bytes, total);

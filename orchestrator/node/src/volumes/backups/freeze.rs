@@ -15,9 +15,9 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Volumes, sandbox};
 use crate::engine::{Engine, EngineError};
 use crate::options::Options;
+use crate::volumes::{Volumes, sandbox};
 
 const PAUSE_ATTEMPTS: usize = 20;
 const PAUSE_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ const THAW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a pause has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pause {
+pub(crate) enum Pause {
     /// The work is done, and no container ran meanwhile.
     Held,
     /// A container has ended, started or resumed, so the work must be repeated. The engine resumes
@@ -143,7 +143,7 @@ impl Volumes {
 
     /// Runs `work` while all containers with these volumes are paused, for `limit` at most. The
     /// caller holds the volumes' locks, so that no task starts.
-    pub(super) async fn while_frozen(
+    pub(crate) async fn while_frozen(
         &self,
         volumes: &BTreeSet<String>,
         limit: Duration,
@@ -231,7 +231,7 @@ impl Volumes {
     }
 
     /// Thaws the containers that an earlier run of orchd has paused.
-    pub(super) async fn thaw_leftovers(&self) {
+    pub(crate) async fn thaw_leftovers(&self) {
         let entries = std::fs::read_dir(self.frozen_directory())
             .into_iter()
             .flatten()

@@ -12,14 +12,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use orch_core::agent::container_name;
 use orch_core::objects::operation::Backup;
+use orch_core::tasks::agent::container_name;
 use tokio::fs;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::worker::Worker;
-use super::{Volumes, sandbox};
+use crate::volumes::worker::Worker;
+use crate::volumes::{Volumes, sandbox};
 
 const HOOK_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// How long the engine has to report the end of a stopped hook, before orchd looks for it again.
@@ -33,7 +33,7 @@ const PIPELINE_NOTE: &str = " (every program of a pipeline must succeed, unless 
 
 impl Worker {
     /// Dropping the future stops the running hook with its children.
-    pub(super) async fn run_hooks(&self, backup: &Backup) -> Result<()> {
+    pub(crate) async fn run_hooks(&self, backup: &Backup) -> Result<()> {
         for (id, command) in &backup.hooks {
             let assignment = self.volumes.assignment();
             let task = assignment.tasks.iter().find(|task| task.id == *id);
@@ -109,7 +109,7 @@ impl Volumes {
     }
 
     /// Stops the hooks that an earlier run of orchd has started.
-    pub(super) async fn stop_leftover_hooks(&self) {
+    pub(crate) async fn stop_leftover_hooks(&self) {
         let entries = std::fs::read_dir(self.hook_directory());
         let entries = Vec::from_iter(entries.into_iter().flatten().flatten());
         let stopping = entries.into_iter().map(|entry| async move {

@@ -3,7 +3,7 @@
 use tokio::sync::Semaphore;
 
 /// Each kind of work has its own slots, so that none waits for hours behind another.
-pub(super) struct Jobs {
+pub(crate) struct Jobs {
     /// A service may be down until its restore has ended.
     pub restores: Semaphore,
     /// With their hooks, and retention.

@@ -16,10 +16,10 @@ use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 use walkdir::WalkDir;
 
-use super::digest;
-use super::layout::DATA;
-use super::sandbox::{Sandbox, View};
 use crate::options::Options;
+use crate::volumes::layout::DATA;
+use crate::volumes::sandbox::{Sandbox, View};
+use crate::volumes::transfer::digest;
 
 /// A reflink waits until the file is on the disk, so a smaller one is copied sooner.
 const LARGE_FILE: u64 = 64 << 10;
@@ -32,7 +32,7 @@ const NEW_CLONE: &str = "clone";
 
 /// Updates the `suspects` in a capture, or deletes them there and returns them. `None` stands for
 /// all files, and requires an empty capture.
-pub(super) async fn update(
+pub(crate) async fn update(
     options: &Options,
     volume: PathBuf,
     capture: PathBuf,

@@ -10,17 +10,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
-use orch_core::dispatch::Assignment;
-use orch_core::ids::ClusterId;
+use orch_core::base::ids::ClusterId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Repository;
 use orch_core::objects::operation::VolumeReport;
 use orch_core::objects::repository::Location;
-use orch_core::snapshots::{Catalog, Retention};
+use orch_core::volumes::snapshots::{Catalog, Retention};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Volumes;
 use super::restic::{Failure, LOCK_TIMEOUT, Restic, UnusedData};
+use crate::volumes::Volumes;
 
 const FIRST_RETRY: Duration = Duration::from_secs(3);
 const MAX_RETRY: Duration = Duration::from_secs(50);
@@ -28,13 +28,13 @@ const MAX_RETRY: Duration = Duration::from_secs(50);
 const MAX_WAIT: Duration = Duration::from_secs(24 * 3600);
 /// Less than a day, so that each daily backup prunes.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(20 * 3600);
-/// A leader of 0.4.0 never accepts the report.
+/// The report is given up if there is no leader, because the next backup makes another one.
 const REPORT_ATTEMPTS: usize = 5;
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The snapshots that one writer has in one repository.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Target {
+pub(crate) struct Target {
     pub repository: Repository,
     pub writer: ClusterId,
 }
@@ -50,7 +50,7 @@ struct Request {
 
 /// The volumes whose old snapshots are yet to be deleted.
 #[derive(Default)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     by_volume: Mutex<BTreeMap<String, Request>>,
     added: Notify,
     /// When this process last pruned each repository.
@@ -59,7 +59,7 @@ pub(super) struct Queue {
 
 impl Queue {
     /// Replaces a volume's request. Without rules, it only withdraws that for the same repository.
-    pub(super) fn request(&self, volume: &str, target: &Target, retention: Retention) {
+    pub(crate) fn request(&self, volume: &str, target: &Target, retention: Retention) {
         let (mut requests, now) = (self.requests(), Instant::now());
         if retention.rules.is_empty() {
             requests.retain(|name, request| name != volume || request.target != *target);
@@ -130,7 +130,7 @@ impl Queue {
 
 impl Volumes {
     /// Never ends.
-    pub(super) async fn apply_retention(&self) {
+    pub(crate) async fn apply_retention(&self) {
         let mut delay = FIRST_RETRY;
         loop {
             let assignment = self.assignment();
@@ -237,8 +237,8 @@ impl Volumes {
 
 #[cfg(test)]
 mod tests {
-    use orch_core::ids::CopyId;
-    use orch_core::snapshots::Rules;
+    use orch_core::base::ids::CopyId;
+    use orch_core::volumes::snapshots::Rules;
 
     use super::*;
 

@@ -66,7 +66,7 @@ fn copy_counts_as_staged_until_it_is_installed_and_never_again() {
     assert_eq!(copy(&layout, 2).state, staged(false));
     layout.seal(&id(2)).unwrap();
     assert_eq!(copy(&layout, 2).state, staged(true));
-    // Version 0.4.0 installs a copy without touching its note.
+    // orchd may end between the installation and the change of the note.
     layout.install(&id(2)).unwrap();
     let states = || [1, 2].map(|number| copy(&layout, number).state);
     assert_eq!(states(), [DiskState::Retired, DiskState::Active]);

@@ -16,30 +16,31 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use http::Request as HttpRequest;
 use http::header::{CONNECTION, UPGRADE};
 use hyper_util::rt::TokioIo;
-use orch_core::agent::volume::Marker;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
 use orch_core::objects::disk::StagingSource;
+use orch_core::tasks::agent::volume::Marker;
 use serde::de::DeserializeOwned;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::time::{Instant, timeout};
 use tokio_util::io::InspectReader;
 
-use super::admit::HAS_OPTIONS;
-use super::captures::Inherited;
-use super::layout::DATA;
-use super::programs::RSYNC;
 use super::protocol::{
     self, Action, BUFFER, Mode, OPERATIONS_PATH, RECEIVER, Request, Stream, Survey,
     UPGRADE_PROTOCOL,
 };
-use super::remap::RootIds;
-use super::sandbox::{self, Sandbox, VOLUME, View};
-use super::scan::Usage;
 use super::source::socket_pair;
 use super::unverified::Unverified;
-use super::worker::guard_disk;
-use super::{Layout, Volumes, digest, on_disk, suspects};
+use super::{digest, suspects};
 use crate::bulk;
+use crate::volumes::admit::HAS_OPTIONS;
+use crate::volumes::backups::captures::Inherited;
+use crate::volumes::layout::DATA;
+use crate::volumes::programs::RSYNC;
+use crate::volumes::remap::RootIds;
+use crate::volumes::sandbox::{self, Sandbox, VOLUME, View};
+use crate::volumes::scan::Usage;
+use crate::volumes::worker::guard_disk;
+use crate::volumes::{Layout, Volumes, on_disk};
 
 /// Beyond these, a final pass that compares everything is worse than an abort.
 const SMALL_VOLUME_BYTES: u64 = 256 << 20;
@@ -74,7 +75,7 @@ impl From<anyhow::Error> for Fault {
 }
 
 /// Copies one volume for one operation.
-pub(super) struct Copier {
+pub(crate) struct Copier {
     volumes: Volumes,
     operation: CopyId,
     name: String,
@@ -187,7 +188,7 @@ impl<'a> Retries<'a> {
 
 impl Copier {
     /// Asks the source about a volume, and prepares this node for it.
-    pub(super) async fn open(
+    pub(crate) async fn open(
         volumes: &Volumes,
         (operation, name): (&CopyId, &str),
         is_local: bool,
@@ -217,7 +218,7 @@ impl Copier {
         let directory = layout.root().to_owned();
         let own_ids = on_disk(move || RootIds::of_volume(&directory)).await?;
         ensure!(
-            survey.root_ids.is_none_or(|ids| ids == own_ids),
+            survey.root_ids == own_ids,
             "the two engines differ in their option userns-remap"
         );
         Ok(Self {
@@ -236,7 +237,7 @@ impl Copier {
     }
 
     /// Fails unless the rest of all these volumes fits.
-    pub(super) async fn check_space(copiers: &[Self]) -> Result<()> {
+    pub(crate) async fn check_space(copiers: &[Self]) -> Result<()> {
         let Some(first) = copiers.first() else {
             return Ok(());
         };
@@ -248,7 +249,7 @@ impl Copier {
             let missing = usages.iter().map(|(usage, partial)| {
                 usage
                     .bytes
-                    .saturating_sub(super::disk_usage(partial, None).unwrap_or(0))
+                    .saturating_sub(crate::volumes::disk_usage(partial, None).unwrap_or(0))
             });
             Ok(missing.sum())
         });
@@ -256,16 +257,16 @@ impl Copier {
         first.volumes.ensure_space(&first.layout, bytes).await
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    pub(super) fn layout(&self) -> &Layout {
+    pub(crate) fn layout(&self) -> &Layout {
         &self.layout
     }
 
     /// After a final pass, the copy equals the volume. Other passes run while tasks write.
-    pub(super) async fn pass(&mut self, is_final: bool) -> Result<()> {
+    pub(crate) async fn pass(&mut self, is_final: bool) -> Result<()> {
         let limit = if is_final {
             FINAL_RETRY_TIMEOUT
         } else {
@@ -310,7 +311,7 @@ impl Copier {
         // Without change times, the final pass writes all files again.
         let is_worth_verifying = is_final || (survey.is_incremental && !is_fresh);
         let mut damaged = None;
-        if survey.has_digests && is_worth_verifying {
+        if is_worth_verifying {
             if survey.suspects.is_none() {
                 let files = on_disk(move || digest::all_files(&data)).await?;
                 self.unverified.add(files);
@@ -421,7 +422,7 @@ fn judge(code: Option<i32>, messages: &str, is_final: bool) -> Result<bool, Faul
 impl Volumes {
     /// Creates the directory for an operation's copy, and the engine's volume if there is none.
     /// Refuses a volume of that name whose data the cluster knows nothing about.
-    pub(super) async fn make_room(
+    pub(crate) async fn make_room(
         &self,
         name: &str,
         labels: &orch_core::objects::Labels,

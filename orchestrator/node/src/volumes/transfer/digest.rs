@@ -17,15 +17,15 @@ use tokio_util::sync::CancellationToken;
 use twox_hash::XxHash3_128;
 use walkdir::WalkDir;
 
-use super::sandbox::{Sandbox, View};
 use crate::options::Options;
+use crate::volumes::sandbox::{Sandbox, View};
 
 /// Bytes that are hashed at once. Both ends must agree on this.
 const CHUNK: u64 = 256 << 10;
 
 /// What one end has at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Digest {
+pub(crate) enum Digest {
     /// A regular file with this hash.
     File([u8; 16]),
     /// Nothing, or something that has no content, such as a symbolic link.
@@ -36,7 +36,7 @@ pub(super) enum Digest {
 
 /// The digests of paths below the data of `copy`, in their order. The paths may be from another
 /// node. `is_at_rest` says whether a file is still as it was before the pass.
-pub(super) async fn read(
+pub(crate) async fn read(
     options: &Options,
     copy: PathBuf,
     paths: Vec<Content>,
@@ -56,7 +56,7 @@ pub(super) async fn read(
 }
 
 /// The paths of all regular files below a directory that does not change.
-pub(super) fn all_files(data: &Path) -> io::Result<Vec<Vec<u8>>> {
+pub(crate) fn all_files(data: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut paths = Vec::new();
     for entry in WalkDir::new(data) {
         let entry = entry?;
@@ -69,7 +69,7 @@ pub(super) fn all_files(data: &Path) -> io::Result<Vec<Vec<u8>>> {
 }
 
 /// A path for a message, in quotes and without control characters.
-pub(super) fn shown(path: &Content) -> String {
+pub(crate) fn shown(path: &Content) -> String {
     format!("{:?}", String::from_utf8_lossy(&path.0))
 }
 
@@ -94,7 +94,7 @@ fn digest(
 }
 
 /// `None` unless there is a regular file.
-pub(super) fn open(data: &Path, relative: &Path) -> io::Result<Option<File>> {
+pub(crate) fn open(data: &Path, relative: &Path) -> io::Result<Option<File>> {
     let mut components = relative.components();
     if !components.all(|component| matches!(component, Component::Normal(_))) {
         return Err(io::Error::other("it is outside of the volume"));

@@ -10,51 +10,51 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::programs::Version;
-use super::remap::RootIds;
-use super::scan::Usage;
+use crate::volumes::programs::Version;
+use crate::volumes::remap::RootIds;
+use crate::volumes::scan::Usage;
 
 /// `POST PATH/ID` with an upgrade: a stream to the source of an operation.
 pub const OPERATIONS_PATH: &str = "/orch/operations";
 /// The value of the header `Upgrade`.
 pub const UPGRADE_PROTOCOL: &str = "orchd-volume/1";
 /// Bytes that each direction of a stream copies at once.
-pub(super) const BUFFER: usize = 256 << 10;
+pub(crate) const BUFFER: usize = 256 << 10;
 const MAX_MESSAGE_BYTES: u32 = 256 << 20;
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Request {
+pub(crate) struct Request {
     pub volume: String,
     pub action: Action,
-    /// Whether the target compares its copy with [`Action::Digest`], as 0.4.0 does not.
-    #[serde(default)]
+    /// Always true. Without it, a source with 0.6.0 may send all files again.
+    #[serde(skip_deserializing)]
     pub verifies: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Begins a pass. `since` names the scan before the last complete pass.
     Scan { since: Option<u64>, is_final: bool },
     /// Runs rsync.
     Send(Mode),
     /// Fails if the volume has changed since the scan with this fingerprint.
     Verify(Fingerprint),
-    /// Asks for the digests of paths below `_data`, if the source [has them](Survey::has_digests).
-    /// With `since`, a file that has changed since that scan is not read.
+    /// Asks for the digests of paths below `_data`. With `since`, a file that has changed since
+    /// that scan is not read.
     Digest {
         paths: Vec<Content>,
         since: Option<u64>,
     },
 }
 
-pub(super) type Fingerprint = [u8; 16];
+pub(crate) type Fingerprint = [u8; 16];
 
 /// The response to [`Action::Scan`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     /// Names this scan.
     pub token: u64,
     pub fingerprint: Fingerprint,
@@ -64,19 +64,18 @@ pub(super) struct Survey {
     /// Whether the source's file system allows fewer suspects than all files.
     pub is_incremental: bool,
     pub labels: Labels,
-    /// Always 0, which a target with 0.4.0 requires.
+    pub root_ids: RootIds,
+    /// Always 0, which a target with 0.6.0 requires.
+    #[serde(skip_deserializing)]
     pub root_group: u32,
-    /// `None` from 0.4.0, whose `userns-remap` is unknown.
-    #[serde(default)]
-    pub root_ids: Option<RootIds>,
-    /// Whether the source knows [`Action::Digest`], as 0.4.0 does not.
-    #[serde(default)]
+    /// Always true. Without it, a target with 0.6.0 does not verify its copy.
+    #[serde(skip_deserializing)]
     pub has_digests: bool,
 }
 
 /// Which files a run of rsync compares by content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Mode {
+pub(crate) enum Mode {
     /// All, and it brings over the whole tree.
     Everything,
     /// Those with another size or time, and it brings over the whole tree.
@@ -87,7 +86,7 @@ pub(super) enum Mode {
 
 /// Starts rsync with the stream as descriptor 3, to which its remote shell connects it. Like ssh,
 /// that shell must end with the other side: rsync waits for it.
-pub(super) const RECEIVER: &str = r#"exec 3<&0 </dev/null
+pub(crate) const RECEIVER: &str = r#"exec 3<&0 </dev/null
     exec rsync --blocking-io --rsh "sh -c 'exec 4<&0; cat <&4 >&3 & exec cat <&3'" "$@""#;
 const SHARED: &str = "--timeout=120";
 /// An older receiver that makes holes in place keeps the old bytes where a file now ends in zeros,
@@ -96,7 +95,7 @@ const MAKES_HOLES_IN_PLACE: Version = Version::new(3, 3);
 
 impl Mode {
     /// The options for an rsync of this version, if that is known.
-    pub(super) fn receiver_options(self, version: Option<Version>) -> String {
+    pub(crate) fn receiver_options(self, version: Option<Version>) -> String {
         let makes_holes = version.is_some_and(|version| version >= MAKES_HOLES_IN_PLACE);
         let sparse = if makes_holes { "S" } else { "" };
         let tree = "--numeric-ids --delete --partial --modify-window=-1";
@@ -112,7 +111,7 @@ impl Mode {
 
     /// What rsync 3.2 passes to its remote shell for the receiver's options. The letters after `e.`
     /// are the features of its protocol.
-    pub(super) fn sender_options(self) -> String {
+    pub(crate) fn sender_options(self) -> String {
         let own = match self {
             Self::Everything => "-lHogDtpAXrISe.iLsfxCIvu --numeric-ids",
             Self::Tree => "-lHogDtpAXrSe.iLsfxCIvu --numeric-ids",
@@ -125,7 +124,7 @@ impl Mode {
     }
 }
 
-pub(super) async fn write(stream: &mut impl Stream, message: &impl Serialize) -> io::Result<()> {
+pub(crate) async fn write(stream: &mut impl Stream, message: &impl Serialize) -> io::Result<()> {
     let bytes = rmp_serde::to_vec_named(message).map_err(io::Error::other)?;
     stream
         .write_u32(bytes.len().try_into().map_err(io::Error::other)?)
@@ -134,7 +133,7 @@ pub(super) async fn write(stream: &mut impl Stream, message: &impl Serialize) ->
     stream.flush().await
 }
 
-pub(super) async fn read<T: DeserializeOwned>(stream: &mut impl Stream) -> io::Result<T> {
+pub(crate) async fn read<T: DeserializeOwned>(stream: &mut impl Stream) -> io::Result<T> {
     let length = stream.read_u32().await?.min(MAX_MESSAGE_BYTES);
     let mut bytes = Vec::new();
     stream.take(length.into()).read_to_end(&mut bytes).await?;

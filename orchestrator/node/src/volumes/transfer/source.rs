@@ -8,49 +8,40 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use orch_core::agent::volume::Marker;
-use orch_core::dispatch::Assignment;
-use orch_core::ids::CopyId;
+use orch_core::base::ids::CopyId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::operation::Phase;
 use orch_core::objects::volume::OperationKind;
 use orch_core::objects::{Content, Operation};
+use orch_core::tasks::agent::volume::Marker;
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional_with_sizes};
 use tokio::net::UnixStream;
 
-use super::admit::HAS_OPTIONS;
 use super::digest::{self, Digest};
 use super::protocol::{self, Action, BUFFER, Fingerprint, Mode, Request, Stream, Survey};
-use super::remap::RootIds;
-use super::sandbox::{self, Program, Sandbox, VOLUME, View};
-use super::scan::{Baseline, Scan, has_reliable_change_times, stamp};
-use super::{Layout, Volumes, on_disk, suspects};
 use crate::engine::EngineVolume;
+use crate::volumes::admit::HAS_OPTIONS;
+use crate::volumes::remap::RootIds;
+use crate::volumes::sandbox::{self, Program, Sandbox, VOLUME, View};
+use crate::volumes::scan::{Baseline, Scan, has_reliable_change_times, stamp};
+use crate::volumes::{Layout, Volumes, on_disk};
 
 /// How long this node's assignment may lag behind the other one's.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The baselines of each operation and volume, by their tokens.
-pub(super) type Baselines = Arc<Mutex<BTreeMap<(CopyId, String), BTreeMap<u64, Baseline>>>>;
+pub(crate) type Baselines = Arc<Mutex<BTreeMap<(CopyId, String), BTreeMap<u64, Baseline>>>>;
 
 /// A volume that an operation may read.
-pub(super) struct Readable {
+pub(crate) struct Readable {
     pub found: EngineVolume,
     pub layout: Layout,
     copy: CopyId,
     aborts: u64,
 }
 
-/// The pass that a scan begins.
-struct Pass {
-    /// The scan before the last complete pass.
-    since: Option<u64>,
-    is_final: bool,
-    /// Whether the target compares what it has received with the source.
-    is_verified: bool,
-}
-
 /// A connected pair of sockets: one for this process, and one for a program.
-pub(super) fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
+pub(crate) fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     let (own, other) = std::os::unix::net::UnixStream::pair()?;
     own.set_nonblocking(true)?;
     Ok((UnixStream::from_std(own)?, other.into()))
@@ -91,12 +82,8 @@ impl Volumes {
         };
         match request.action {
             Action::Scan { since, is_final } => {
-                let pass = Pass {
-                    since,
-                    is_final,
-                    is_verified: request.verifies,
-                };
-                reply(stream, self.survey(&operation, volume, pass).await).await
+                let survey = self.survey(&operation, volume, since, is_final).await;
+                reply(stream, survey).await
             }
             Action::Verify(expected) => {
                 reply(stream, self.verify(&operation, volume, expected).await).await
@@ -137,7 +124,7 @@ impl Volumes {
     }
 
     /// A volume whose current copy is in the engine's volume on this node.
-    pub(super) async fn readable(&self, name: &str) -> Result<Readable> {
+    pub(crate) async fn readable(&self, name: &str) -> Result<Readable> {
         let volume = self.assignment().volumes.get(name).cloned();
         let volume = volume.filter(|volume| volume.owner() == Some(&self.node));
         let volume = volume.context("its current copy is on another node")?;
@@ -165,12 +152,14 @@ impl Volumes {
         }
     }
 
-    async fn survey(&self, operation: &Operation, volume: Readable, pass: Pass) -> Result<Survey> {
-        let Pass {
-            since,
-            is_final,
-            is_verified,
-        } = pass;
+    /// `since` names the scan before the last complete pass.
+    async fn survey(
+        &self,
+        operation: &Operation,
+        volume: Readable,
+        since: Option<u64>,
+        is_final: bool,
+    ) -> Result<Survey> {
         sandbox::require("rsync")?;
         if operation.kind() == OperationKind::Move {
             self.refuse_other_users(&volume.found.name, is_final)
@@ -192,21 +181,17 @@ impl Volumes {
             };
             let kept = earlier.into_iter().chain(next.map(|next| (token, next)));
             (all.lock().unwrap_or_else(PoisonError::into_inner)).insert(key, kept.collect());
-            // Without suspects the target compares all files, and updates none in place.
-            let mut changed = scan.suspects.iter().flatten();
-            let is_risky = !is_verified && changed.any(|path| suspects::ends_in_zero(data, path));
             Ok(Survey {
                 token,
                 fingerprint: scan.fingerprint.to_le_bytes(),
                 usage: scan.usage,
                 suspects: scan
                     .suspects
-                    .filter(|_| !is_risky)
                     .map(|paths| paths.into_iter().map(Content).collect()),
-                is_incremental: !is_risky && has_reliable_change_times(data),
+                is_incremental: has_reliable_change_times(data),
                 labels: volume.found.labels,
+                root_ids: RootIds::of_volume(layout.root())?,
                 root_group: 0,
-                root_ids: Some(RootIds::of_volume(layout.root())?),
                 has_digests: true,
             })
         });
@@ -241,13 +226,13 @@ impl Volumes {
     }
 
     /// Returns the token by which a scan names it.
-    pub(super) fn put_baseline(&self, key: (CopyId, String), baseline: Baseline) -> u64 {
+    pub(crate) fn put_baseline(&self, key: (CopyId, String), baseline: Baseline) -> u64 {
         let (token, all) = (rand::random(), self.baselines.lock());
         (all.unwrap_or_else(PoisonError::into_inner)).insert(key, [(token, baseline)].into());
         token
     }
 
-    pub(super) fn take_baselines(&self, key: &(CopyId, String)) -> BTreeMap<u64, Baseline> {
+    pub(crate) fn take_baselines(&self, key: &(CopyId, String)) -> BTreeMap<u64, Baseline> {
         let mut all = self
             .baselines
             .lock()
@@ -256,11 +241,12 @@ impl Volumes {
     }
 
     /// Fails if a container uses the volume that the move does not stop, or has not stopped.
-    pub(super) async fn refuse_other_users(&self, name: &str, is_final: bool) -> Result<()> {
+    pub(crate) async fn refuse_other_users(&self, name: &str, is_final: bool) -> Result<()> {
         let assignment = self.assignment();
         let replicas = assignment.tasks.iter();
         let replicas = replicas.filter(|task| task.slot().is_some_and(|of| of.number().is_some()));
-        let names = Vec::from_iter(replicas.filter_map(|of| orch_core::agent::container_name(of)));
+        let names =
+            Vec::from_iter(replicas.filter_map(|of| orch_core::tasks::agent::container_name(of)));
         if let Some(reason) = self.engine.forgotten_writer(name).await? {
             bail!(reason);
         }

@@ -5,14 +5,13 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use nix::fcntl::OFlag;
 use orch_core::objects::Content;
 
-use super::layout::DATA;
+use crate::volumes::layout::DATA;
 
 /// Suspects of at least this many bytes are updated in place.
 const LARGE_FILE: u64 = 1 << 20;
@@ -22,7 +21,7 @@ const UNLIKELY_TIMES: Range<u64> = 40_000_000_000_000_000..300_000_000_000_000_0
 /// Returns the list of the suspects that rsync can update in place. The others get a modification
 /// time that the source will not have, so that rsync replaces them. They are not deleted, because
 /// the source may vanish before it has sent them.
-pub(super) fn prepare(copy: &Path, suspects: &[Content]) -> io::Result<Vec<u8>> {
+pub(crate) fn prepare(copy: &Path, suspects: &[Content]) -> io::Result<Vec<u8>> {
     let (copy, mut list) = (copy.canonicalize()?, Vec::new());
     let other_time = UNIX_EPOCH + Duration::from_nanos(rand::random_range(UNLIKELY_TIMES));
     for suspect in suspects {
@@ -41,31 +40,10 @@ pub(super) fn prepare(copy: &Path, suspects: &[Content]) -> io::Result<Vec<u8>> 
 }
 
 /// Deletes files of a partial copy, so that rsync sends them whole.
-pub(super) fn delete(copy: &Path, paths: &[Content]) -> io::Result<()> {
+pub(crate) fn delete(copy: &Path, paths: &[Content]) -> io::Result<()> {
     let copy = copy.canonicalize()?;
     let mut files = paths.iter().filter_map(|path| find(&copy, path));
     files.try_for_each(|(path, _)| fs::remove_file(path))
-}
-
-/// Whether a target with orchd 0.4.0 and rsync 3.2 may damage this file of the source: updating it
-/// in place, that rsync does not write the zeros at its end. True if the file cannot be read.
-pub(super) fn ends_in_zero(data: &Path, relative: &[u8]) -> bool {
-    let last_byte = || {
-        let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
-        let mut options = fs::File::options();
-        let options = options.read(true).custom_flags(flags.bits());
-        let file = options.open(data.join(OsStr::from_bytes(relative)))?;
-        let Some(offset) = file.metadata()?.len().checked_sub(1) else {
-            return Ok(None);
-        };
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, offset)?;
-        io::Result::Ok(Some(byte[0]))
-    };
-    match last_byte() {
-        Ok(byte) => byte == Some(0),
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    }
 }
 
 /// A regular file in the data of a copy, whose own path is canonical.
@@ -81,17 +59,6 @@ fn find(copy: &Path, relative: &Content) -> Option<(PathBuf, Metadata)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_file_whose_last_byte_is_zero_is_at_risk() {
-        let data = tempfile::tempdir().unwrap();
-        for (name, content) in [("cleared", &b"a\0"[..]), ("text", b"\0a"), ("empty", b"")] {
-            fs::write(data.path().join(name), content).unwrap();
-        }
-        let names = ["cleared", "text", "empty", "deleted"];
-        let at_risk = names.map(|name| ends_in_zero(data.path(), name.as_bytes()));
-        assert_eq!(at_risk, [true, false, false, false]);
-    }
 
     #[test]
     fn suspects_are_backdated_or_listed_and_never_lead_out_of_the_copy() {

@@ -12,28 +12,28 @@ use super::digest::Digest;
 
 /// Paths below `_data`.
 #[derive(Debug, Default)]
-pub(super) struct Unverified(BTreeSet<Vec<u8>>);
+pub(crate) struct Unverified(BTreeSet<Vec<u8>>);
 
 /// What the two ends have at one path.
 #[derive(Debug)]
-pub(super) struct Comparison {
+pub(crate) struct Comparison {
     pub path: Content,
     pub source: Digest,
     pub copy: Digest,
 }
 
 impl Unverified {
-    pub(super) fn add(&mut self, paths: impl IntoIterator<Item = Vec<u8>>) {
+    pub(crate) fn add(&mut self, paths: impl IntoIterator<Item = Vec<u8>>) {
         self.0.extend(paths);
     }
 
-    pub(super) fn paths(&self) -> Vec<Content> {
+    pub(crate) fn paths(&self) -> Vec<Content> {
         self.0.iter().cloned().map(Content).collect()
     }
 
     /// Forgets the files that are equal. Returns those that differ although no task has changed
     /// them. While tasks run, a file that only the copy has was probably just deleted.
-    pub(super) fn settle(&mut self, comparisons: Vec<Comparison>, is_final: bool) -> Vec<Content> {
+    pub(crate) fn settle(&mut self, comparisons: Vec<Comparison>, is_final: bool) -> Vec<Content> {
         let mut damaged = Vec::new();
         for Comparison { path, source, copy } in comparisons {
             if source == copy && source != Digest::Changed {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
-use super::service::WaitFlags;
+use crate::args::service::WaitFlags;
 
 /// The verbs of `http`.
 #[derive(Debug, Subcommand)]

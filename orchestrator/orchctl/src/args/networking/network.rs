@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use clap::{ArgAction, Args, Subcommand, builder::BoolishValueParser};
 
-use super::FilterFlag;
+use crate::args::FilterFlag;
 use crate::flags::{Assignment, LabelEntry};
 
 /// Verbs on networks.

@@ -65,7 +65,7 @@ pub enum BanCommand {
         /// Do not error if a ban does not exist
         #[arg(short, long)]
         force: bool,
-        /// Only remove this owner's bans; ignored until all nodes run orchd 0.5.0
+        /// Only remove this owner's bans
         #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
         owner: Option<String>,
         /// Addresses or ranges; '-' reads a blocklist from stdin

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use orch_stack::branch::{DataSource, Egress};
+use orch_project::branch::{DataSource, Egress};
 
 use super::compose_deployed::{DeployedCommand, Process, Scale, StopTimeout};
-use super::forward::ComposeForward;
+use crate::args::networking::forward::ComposeForward;
 use crate::flags::PortSpec;
 
 /// `compose`
@@ -182,7 +182,8 @@ pub struct ComposeUp {
     /// Publish on automatic ports, or not at all; stays until "file" is given
     #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "file"])]
     pub ports: Option<String>,
-    /// Fill new volumes with the data of a stack, or with its last backup; stays until "off" is given
+    /// Fill new volumes with the data of a stack, or with its last backup; stays until "off" is
+    /// given
     #[arg(long, value_name = "STACK[@backup]", value_parser = data_from)]
     pub data_from: Option<DataFrom>,
     /// Whether a project with copied data may connect outside of itself; stays [default: closed]

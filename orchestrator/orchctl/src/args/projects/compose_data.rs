@@ -15,7 +15,7 @@ pub struct ComposeBackup {
 }
 
 fn backup_name(text: &str) -> Result<String, String> {
-    orch_stack::data::check_backup_name(text).map(|()| text.to_owned())
+    orch_project::data::check_backup_name(text).map(|()| text.to_owned())
 }
 
 /// The commands for the backups that a project has.

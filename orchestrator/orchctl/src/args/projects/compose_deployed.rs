@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{ComposeBackup, ComposeRestore, Cp, HistoryFlags, RollbackTarget};
+use crate::args::{ComposeBackup, ComposeRestore, Cp, HistoryFlags, RollbackTarget};
 use crate::flags::{EnvEntry, FlagError};
 
 /// The verbs that need only the project's name.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{FilterFlag, ListFlags, LogFlags, TaskViewFlags};
+use crate::args::{FilterFlag, ListFlags, LogFlags, TaskViewFlags};
 use crate::flags::{GoDuration, Lifetime};
 
 /// `stack`

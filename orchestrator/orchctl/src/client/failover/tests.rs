@@ -7,6 +7,10 @@ use crate::client::{Client, Endpoint, Error, Host};
 
 const OK: &str = "200 OK";
 const STALE: &str = "200 OK\r\nWarning: 110 orchd \"old\"";
+const OLDER: &str = "200 OK\r\nServer: orchd/0.6.0 (linux)";
+const NEWER: &str = "200 OK\r\nServer: orchd/99.0.0 (linux)";
+const SAME: &str = concat!("200 OK\r\nServer: orchd/", env!("CARGO_PKG_VERSION"));
+const DOCKER: &str = "200 OK\r\nServer: Docker/28.0.1 (linux)";
 const WORKER: &str = "503 Service Unavailable";
 /// Reads the request, and closes the connection.
 const DIES: &str = "dies";
@@ -45,11 +49,12 @@ async fn client(managers: &[&'static [&'static str]]) -> Client {
 
 #[tokio::test]
 async fn write_goes_to_the_first_manager_that_is_ready() {
-    let cases: [(&[&str], &str); 6] = [
+    let cases: [(&[&str], &str); 7] = [
         (&[OK, OK], "0"),
         (&[], "1"),
         (&[HANGS], "1"),
         (&[STALE, OK], "1"),
+        (&[OLDER, OLDER], "1"),
         (&[WORKER, OK], "1"),
         // It is lost between the probe and the request, which was therefore not sent.
         (&[OK], "1"),
@@ -88,4 +93,33 @@ async fn without_a_quorum_a_stale_manager_answers_and_without_any_all_are_named(
         .unwrap_err()
         .to_string();
     assert_eq!(error.matches("tcp://127.0.0.1:").count(), 2, "{error}");
+}
+
+#[tokio::test]
+async fn write_is_not_sent_to_an_orchd_of_another_release() {
+    // Each responds to one request, which is the ping.
+    let cases: [(&[&str], &str); 2] = [
+        (&[OLDER], "upgrade the cluster"),
+        (&[NEWER], "upgrade orchctl"),
+    ];
+    for (responses, advice) in cases {
+        let error = client(&[responses]).await.post("/x").done().await;
+        let error = error.unwrap_err().to_string();
+        assert!(error.contains(advice), "{error}");
+    }
+    let engine = client(&[&[DOCKER, DOCKER]]).await;
+    engine.post("/x").done().await.unwrap();
+}
+
+#[tokio::test]
+async fn release_is_learned_from_earlier_responses_and_follows_an_upgrade() {
+    let client = client(&[&[OLDER, OLDER, OLDER, SAME, SAME]]).await;
+    client.get("/version").done().await.unwrap();
+    client.post_orch("/swarm/backup").done().await.unwrap();
+    for refused in [client.post("/x"), client.get_orch("/stacks/a/record")] {
+        let outcome = refused.done().await;
+        assert!(matches!(outcome, Err(Error::OtherRelease { .. })));
+    }
+    client.get("/version").done().await.unwrap();
+    client.post("/x").done().await.unwrap();
 }

@@ -70,6 +70,8 @@ pub async fn run(orchd: &Client, args: &SwarmAdopt) -> Result<()> {
         };
         return Ok(output::print(&plan(&swarm.has, &has))?);
     }
+    // The first changes are in the Swarm.
+    orchd.check_release().await?;
     helper::remove_left(&mut swarm).await?;
     hosts::bring(orchd, &swarm, &info).await?;
     let mut orchd = Side {

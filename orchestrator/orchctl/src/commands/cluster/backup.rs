@@ -33,11 +33,8 @@ pub async fn restore(client: &Client, args: &SwarmRestore) -> Result<()> {
         "ListenAddr": args.addresses.listen_addr,
         "AdvertiseAddr": args.addresses.advertise_addr.as_deref().unwrap_or_default(),
         "DataPathAddr": args.addresses.data_path_addr.as_deref().unwrap_or_default(),
+        "Rehearsal": args.rehearsal,
     });
-    // An older daemon refuses the field.
-    if args.rehearsal {
-        request["Rehearsal"] = json!(true);
-    }
     if let Some(repository) = &args.from {
         request["Repository"] = json!(read_as_base64(repository)?);
         request["Snapshot"] = json!(args.snapshot);

@@ -78,7 +78,7 @@ async fn usage(client: &Client, references: &[String], format: Option<&str>) -> 
     )?)
 }
 
-/// Each node's version of orchd; empty from an older daemon.
+/// Each node's version of orchd; empty from Docker's own Swarm.
 pub async fn versions(client: &Client) -> Versions {
     let asked = client.get("/orch/versions").json().await;
     asked.unwrap_or_default()
@@ -181,7 +181,7 @@ async fn update(client: &Client, args: &NodeUpdate) -> Result<()> {
     Ok(())
 }
 
-/// Warns if a future manager is too far away for the tick. Docker and older daemons cannot tell.
+/// Warns if a future manager is too far away for the tick. Docker cannot tell.
 pub(super) async fn warn_of_distance(client: &Client, node: &str) {
     let call = client.get_orch(&format!("/nodes/{}/promotion/warnings", segment(node)));
     warn(&call.json::<Vec<String>>().await.unwrap_or_default());

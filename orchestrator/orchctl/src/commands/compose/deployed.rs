@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use jiff::Timestamp;
 use orch_api_types::orch::{NodeVolume, StackVolumes};
-use orch_stack::record::OwnedVolume;
+use orch_project::record::OwnedVolume;
 use serde_json::json;
 
-use super::files::Deployed;
-use super::host::{REPORT_TIMEOUT, is_anonymous};
+use super::data::files::Deployed;
+use super::data::tracking;
+use super::deploy::host::{REPORT_TIMEOUT, is_anonymous};
 use super::stored::StoredProject;
-use super::{Cluster, is_available, tracking};
+use super::{Cluster, is_available};
 use crate::client::{self, segment};
 use crate::commands::{image, lookup};
 use crate::model::Service;
@@ -93,8 +94,6 @@ pub async fn read(
             .collect(),
         mounted,
         volumes: Vec::new(),
-        is_below_level_5: stored.level < 5,
-        is_below_level_6: stored.level < 6,
     };
     let mounts = deployed
         .services

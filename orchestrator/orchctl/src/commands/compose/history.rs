@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use jiff::Timestamp;
-use orch_api_types::orch::{Deployment, Problem, RollbackAccepted, RollbackRequest, Versions};
-use orch_stack::history::{Change, Outcome};
+use orch_api_types::orch::{Deployment, Problem, RollbackAccepted, RollbackRequest};
+use orch_project::history::{Change, Outcome};
 
-use super::stored::{STORED_STACKS, StoredProject};
+use super::stored::StoredProject;
 use super::{plans, tool};
 use crate::args::{HistoryFlags, ProjectFlags, RollbackTarget};
 use crate::client::{Client, segment};
@@ -19,7 +19,6 @@ const WHAT_STAYS: &str = "This restores images, files and container settings. It
     service, runs no job and changes no data.";
 
 pub async fn list(client: &Client, project: &str, flags: &HistoryFlags) -> Result<()> {
-    check_level(client).await?;
     let (deployments, now) = (read(client, project).await?, Timestamp::now());
     let rows = deployments
         .iter()
@@ -30,7 +29,6 @@ pub async fn list(client: &Client, project: &str, flags: &HistoryFlags) -> Resul
 }
 
 pub async fn rollback(client: &Client, project: &str, target: &RollbackTarget) -> Result<()> {
-    check_level(client).await?;
     let path = format!("/stacks/{}", segment(project));
     let call = client.post_orch(&format!("{path}/rollback"));
     let request = RollbackRequest {
@@ -131,14 +129,4 @@ pub(super) fn commit(flags: &ProjectFlags) -> Option<String> {
 async fn read(client: &Client, project: &str) -> Result<Vec<Deployment>> {
     let path = format!("/stacks/{}/history", segment(project));
     Ok(client.get_orch(&path).json().await?)
-}
-
-async fn check_level(client: &Client) -> Result<()> {
-    let level = client.get_orch("/versions").json::<Versions>().await?.level;
-    ensure!(
-        level >= STORED_STACKS,
-        "the history of deployments needs feature level {STORED_STACKS}, but the cluster has \
-         level {level}: upgrade orchd on all nodes, or use \"orchctl service rollback\""
-    );
-    Ok(())
 }

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use orch_api_types::ServiceSpec;
-use orch_stack::Names;
-use orch_stack::request::{Deployment, Operation, Verb};
+use orch_project::Names;
+use orch_project::request::{Deployment, Operation, Verb};
 use serde_json::json;
 
+use super::Cluster;
+use super::deploy::notices;
+use super::deploy::prepare::{Prepared, Purpose};
 use super::plans::{self, Submission};
-use super::prepare::{Prepared, Purpose};
 use super::stored::StoredProject;
 use super::target::Target;
 use super::tool::{self, Tool};
-use super::{Cluster, notices};
 use crate::args::{ComposeUp, ProjectFlags, Scale};
 use crate::model::{Service, Task};
 use crate::output;

@@ -1,49 +1,19 @@
 //! `compose ...`: a Docker Compose project as a stack. [`crate::project`] translates it.
 
-mod attached;
-mod backup;
-mod branch;
-mod build;
-mod check;
-mod copy_back;
+mod data;
+mod deploy;
 mod deployed;
-pub(super) mod down;
-mod dry_run;
-mod ending;
-mod env_files;
-mod files;
-mod forward;
-mod given_path;
 pub mod history;
-mod host;
-mod image_list;
 mod images;
-mod import;
-mod inspect;
-mod inventory;
 mod lifecycle;
-mod logs;
 mod networks;
-mod notices;
-mod orphans;
-mod outline;
+mod observe;
 mod plans;
-mod prepare;
-pub mod prune;
+pub mod removal;
 mod replicas;
-mod restore;
-mod run;
-mod safeguards;
-mod secrets;
 mod stored;
 mod target;
-mod task;
-mod teardown;
 mod tool;
-mod tracking;
-mod up;
-mod volume_drivers;
-mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -53,7 +23,7 @@ use anyhow::{Result, anyhow, ensure};
 
 use orch_api_types::orch::{Artifact, CopyState};
 use orch_common::labels::namespace::NETWORK;
-use orch_compose::Document;
+use orch_stack_file::Document;
 
 use super::stack as stack_commands;
 use super::{exec, fail_with, warn};
@@ -66,9 +36,12 @@ use crate::model::Service;
 use crate::output;
 use crate::project::{NO_NETWORK, Plan, Project, SERVICE, cluster_name};
 use crate::stack::{self, Stack, full_name};
-use check::Problems;
-use files::{Deployed, Files};
+use data::files::{Deployed, Files};
+use data::{backup, restore};
+use deploy::check::Problems;
+use observe::{forward, image_list, inspect, logs, wait};
 pub(super) use plans::Interrupted;
+use removal::down;
 use target::Target;
 use tool::Tool;
 
@@ -87,15 +60,17 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
     match args.command {
         ComposeCommand::Config(args) => config(flags, &args),
         ComposeCommand::Version { short } => inspect::version(flags, short),
-        ComposeCommand::Up(up) => Box::pin(up::run(&connect()?, flags, &up, args.dry_run)).await,
+        ComposeCommand::Up(up) => {
+            Box::pin(deploy::up::run(&connect()?, flags, &up, args.dry_run)).await
+        }
         ComposeCommand::Down(down) => down::down(&connect()?, flags, &down, args.dry_run).await,
         _ if args.dry_run => Err(anyhow!("--dry-run is for up and down only")),
         ComposeCommand::Create(args) => {
-            Box::pin(up::run(&connect()?, flags, &args.into(), false)).await
+            Box::pin(deploy::up::run(&connect()?, flags, &args.into(), false)).await
         }
-        ComposeCommand::Run(args) => Box::pin(run::run(&connect()?, flags, &args)).await,
-        ComposeCommand::Build(args) => build::build(&connect()?, flags, &args).await,
-        ComposeCommand::Pull(args) => build::pull(&connect()?, flags, &args).await,
+        ComposeCommand::Run(args) => Box::pin(deploy::run::run(&connect()?, flags, &args)).await,
+        ComposeCommand::Build(args) => deploy::build::build(&connect()?, flags, &args).await,
+        ComposeCommand::Pull(args) => deploy::build::pull(&connect()?, flags, &args).await,
         ComposeCommand::Forward(args) => forward::run(&connect()?, flags, &args).await,
         ComposeCommand::Ls { all, format, quiet } => {
             inspect::ls(&connect()?, all, format.as_deref(), quiet).await
@@ -246,7 +221,7 @@ fn read_stack(project: &Project, document: &Document) -> Result<Stack> {
             .collect(),
     )?;
     let files = stack.secrets.iter_mut().chain(&mut stack.configs);
-    files.for_each(secrets::allow_empty);
+    files.for_each(deploy::secrets::allow_empty);
     let mut used = Vec::new();
     for task in stack
         .services
@@ -293,7 +268,7 @@ fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
         return Ok(selected.iter().try_for_each(|name| output::line(name))?);
     }
     let mut problems = Problems::default();
-    problems.note(files::nest(&mut project, &Deployed::default()));
+    problems.note(data::files::nest(&mut project, &Deployed::default()));
     warn(&problems.note(project.check(&selected)).unwrap_or_default());
     let directories = project.directories_of(&selected);
     let files = Files::read(&project, &directories, &Deployed::default(), (&[], false))?;

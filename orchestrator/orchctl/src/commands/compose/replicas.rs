@@ -1,7 +1,7 @@
 //! Reads a project's services together with their tasks.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use jiff::Timestamp;
@@ -11,6 +11,7 @@ use super::Cluster;
 use super::plans::OUTAGE_TIMEOUT;
 use crate::client;
 use crate::model::{Service, Task};
+use crate::poll::poll_until;
 use crate::progress::sleep;
 use crate::progress::snapshot::tasks;
 
@@ -34,25 +35,18 @@ impl Snapshot {
         project: &str,
         is_meant: impl Fn(&str, &Service) -> bool,
     ) -> Result<Self> {
-        let began = Instant::now();
-        loop {
-            let snapshot = async {
-                let mut services = cluster.services(project).await?;
-                services.retain(|key, service| is_meant(key, service));
-                Self::of(cluster, services).await
-            };
-            // A service can be removed between the two requests.
-            let may_pass = |error: &client::Error| error.is_not_found() || !error.is_refusal();
-            match snapshot.await {
-                Err(error)
-                    if error.downcast_ref().is_some_and(may_pass)
-                        && began.elapsed() < OUTAGE_TIMEOUT =>
-                {
-                    tokio::time::sleep(POLL).await;
-                }
-                result => return result,
-            }
-        }
+        let read = || async {
+            let mut services = cluster.services(project).await?;
+            services.retain(|key, service| is_meant(key, service));
+            Self::of(cluster, services).await
+        };
+        // A service can be removed between the two requests.
+        let may_pass = |error: &client::Error| error.is_not_found() || !error.is_refusal();
+        let is_final = |read: &Result<Self>| match read {
+            Ok(_) => true,
+            Err(error) => !error.downcast_ref().is_some_and(may_pass),
+        };
+        poll_until(POLL, OUTAGE_TIMEOUT, read, is_final).await
     }
 
     pub async fn of(cluster: &Cluster, services: BTreeMap<String, Service>) -> Result<Self> {

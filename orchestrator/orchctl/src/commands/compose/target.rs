@@ -1,8 +1,8 @@
 //! Finds the project and the services that a command line means.
 
 use anyhow::{Result, ensure};
-use orch_stack::Names;
-use orch_stack::selection::Selection;
+use orch_project::Names;
+use orch_project::selection::Selection;
 
 use super::stored::StoredProject;
 use super::tool::{self, Tool};

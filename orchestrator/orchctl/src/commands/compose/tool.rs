@@ -10,12 +10,12 @@ use std::sync::OnceLock;
 use std::{io, panic, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use orch_compose::Source;
 use orch_content::image::Platform;
+use orch_stack_file::Source;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::env_files::Environments;
+use super::deploy::env_files::Environments;
 use crate::args::ProjectFlags;
 use crate::client::{Endpoint, environment};
 use crate::commands::fail_with;
@@ -233,7 +233,7 @@ impl Tool {
         self.read_env_files(&mut config)?;
         let mut project = Project::read(
             config,
-            &orch_compose::parse(Source {
+            &orch_stack_file::parse(Source {
                 name: "the output of Docker Compose",
                 bytes: &bytes,
             })?,

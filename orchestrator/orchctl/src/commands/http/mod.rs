@@ -190,7 +190,7 @@ async fn await_outcome(client: &Client, name: &str) -> Result<()> {
     }
 }
 
-/// Prints the URLs of services that were just deployed. An older daemon has none.
+/// Prints the URLs of services that were just deployed. Docker has none.
 pub async fn announce(client: &Client, services: &[String]) {
     let routes: Vec<HttpRoute> = client.get(ROUTES).json().await.unwrap_or_default();
     let own = routes

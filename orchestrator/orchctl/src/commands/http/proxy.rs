@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use orch_api_types::orch::{AcmeSpec, Http, HttpSpec, Middleware};
 use orch_api_types::{ServiceSpec, edit};
 use orch_common::labels::http::NAME;
-use orch_compose::Source;
+use orch_stack_file::Source;
 use serde_json::Value;
 
 use crate::args::HttpEnable;
@@ -124,7 +124,7 @@ fn read_text(flag: &str, path: Option<&Path>) -> Result<Option<String>> {
     let Some(path) = path else { return Ok(None) };
     let name = format!("{flag} {}", path.display());
     let bytes = std::fs::read(path).with_context(|| name.clone())?;
-    Ok(Some(orch_compose::text_of(Source {
+    Ok(Some(orch_stack_file::text_of(Source {
         name: &name,
         bytes: &bytes,
     })?))

@@ -53,7 +53,7 @@ pub async fn engines(manager: &Client) -> Result<Vec<Engine>> {
         None => search(&endpoint.host).await,
     };
     let mut engines = Vec::from_iter(local);
-    // Older daemons have no roles.
+    // Docker has no roles.
     let caller = manager.get_orch("/caller").json::<Caller>().await;
     if caller.map_or(true, |caller| caller.may_use_engine) {
         engines.push(Engine {

@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use anyhow::{Context as _, Result, ensure};
+use encoding_rs::{Encoding, UTF_8};
 use orch_units::{is_bannable, parse_listed_range, show_range};
 use serde_json::Value;
 
@@ -53,13 +54,10 @@ impl Blocklist {
 
 /// Ranges are ASCII, so the encoding of comments does not matter. PowerShell writes UTF-16.
 fn decode(bytes: &[u8]) -> String {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(bytes).into_owned(),
-    };
-    let (pairs, _) = bytes.as_chunks();
-    String::from_utf16_lossy(&Vec::from_iter(pairs.iter().copied().map(unit)))
+    // A tool that appends a line feed to UTF-16 leaves half a character.
+    let is_wide = Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8);
+    let half = if is_wide { bytes.len() % 2 } else { 0 };
+    UTF_8.decode(&bytes[..bytes.len() - half]).0.into_owned()
 }
 
 /// The part of a line that must be a range; `None` for comments and metadata.

@@ -129,8 +129,7 @@ async fn list(client: &Client, args: &NetworkList) -> Result<()> {
     Ok(())
 }
 
-/// Warns of networks whose addresses a host also uses outside of the cluster. Older daemons do not
-/// know this request.
+/// Warns of networks whose addresses a host also uses outside of the cluster. Docker cannot tell.
 async fn warn_of_hosts(client: &Client) {
     let asked = client.get("/orch/networks/warnings").json().await;
     let warnings: Vec<String> = asked.unwrap_or_default();

@@ -77,7 +77,7 @@ impl Drop for Sorter {
     }
 }
 
-pub fn write(target: LogTarget, text: &[u8]) -> io::Result<()> {
+fn write(target: LogTarget, text: &[u8]) -> io::Result<()> {
     match target {
         LogTarget::Stdout => io::stdout().lock().write_all(text),
         LogTarget::Stderr | LogTarget::Failure => io::stderr().lock().write_all(text),

@@ -1,7 +1,6 @@
 //! Commands for services.
 
 mod log_order;
-mod log_source;
 pub(super) mod plan;
 pub(super) mod rebalance;
 pub(super) mod schedule;

@@ -1,8 +1,7 @@
 //! `plan ...`
 
 use anyhow::Result;
-use orch_api_types::orch::{Forecast, PlannedStep};
-use serde::Deserialize;
+use orch_api_types::orch::Forecast;
 use serde_json::{Value, json};
 
 use crate::commands::{inspect::print_value, rebalance, service};
@@ -50,23 +49,9 @@ pub async fn run(client: &Client, plan: Plan) -> Result<()> {
     }
 }
 
-/// An older daemon responds with the steps only.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Response {
-    Steps(Vec<PlannedStep>),
-    Forecast(Forecast),
-}
-
 async fn ask(client: &Client, format: Option<&str>, plan: &Value) -> Result<()> {
     let call = client.post("/orch/plan").query("memory", "true");
-    let forecast = match call.body(plan)?.json().await? {
-        Response::Steps(steps) => Forecast {
-            steps,
-            ..Forecast::default()
-        },
-        Response::Forecast(forecast) => forecast,
-    };
+    let forecast: Forecast = call.body(plan)?.json().await?;
     if let Some(format) = format {
         return print_value(&forecast, format);
     }

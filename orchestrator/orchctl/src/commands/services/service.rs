@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use jiff::{Timestamp, tz::TimeZone};
-use orch_compose::Source;
+use orch_stack_file::Source;
 use serde_json::Value;
 
 use crate::commands::{
@@ -87,7 +87,7 @@ pub fn read_env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>> {
         let shown = path.display().to_string();
         let bytes = std::fs::read(path);
         let bytes = bytes.map_err(|error| anyhow::anyhow!("--env-file {shown}: {error}"))?;
-        let text = orch_compose::text_of(Source {
+        let text = orch_stack_file::text_of(Source {
             name: &shown,
             bytes: &bytes,
         })?;

@@ -1,353 +1,186 @@
 //! `service logs`: each line with the task and node it came from, in the order of their times.
+//!
+//! All logs of a command come in one stream, however many services and tasks it shows.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use futures_util::future::try_join_all;
+use anyhow::{Context as _, Result, bail};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use futures_util::{Stream, stream};
 use jiff::Timestamp;
-use orch_api_types::orch::{FailedLogs, FailedTask};
+use orch_api_types::orch::{FailedTask, LogEvent, LogOrigin, LogRequest, LogSource};
+use tokio::sync::Notify;
 
-use super::log_order::{Sorter, write};
-use super::log_source::{Line, Source};
-use crate::commands::{lookup, system::unix_time, task::flag, warn};
-use crate::{
-    args::LogFlags,
-    client::{self, Call, Client, LogStream, LogTarget, segment, with_causes},
-    model::Task,
-    view::TaskNames,
-};
+use super::log_order::Sorter;
+use crate::args::LogFlags;
+use crate::client::{Client, LogTarget, json_lines, segment};
+use crate::commands::{system::unix_time, task::flag, warn};
+use crate::model::{Service, Task};
 
-/// How long the past lines of a followed log are collected, to sort them.
+/// How long the past lines of followed logs are collected, to sort them.
 const BACKLOG: Duration = Duration::from_millis(500);
-const CONTEXT: [&str; 3] = [
-    "com.docker.swarm.node.id=",
-    "com.docker.swarm.service.id=",
-    "com.docker.swarm.task.id=",
-];
 
-/// Follows or prints the logs of several services. One that fails does not end the others.
-pub async fn run_all(client: &Client, services: &[String], args: &LogFlags) -> Result<()> {
-    let logs = Logs::new(client, args)?;
-    let reading = services
-        .iter()
-        .map(async |service| match logs.read(service).await.err() {
-            Some(error) if error.is::<io::Error>() => Err(error),
-            Some(error) => {
-                logs.warn(format!("{service}: {}", with_causes(error.as_ref())));
-                Ok(Some(service.as_str()))
-            }
-            None => Ok(None),
-        });
-    let failed = Vec::from_iter(try_join_all(reading).await?.into_iter().flatten());
-    logs.finish()?;
-    ensure!(
-        failed.is_empty(),
-        "incomplete logs of {}",
-        failed.join(", ")
-    );
-    Ok(())
+/// Follows or prints the logs of several services, or of one replica of each.
+pub async fn run_all(
+    client: &Client,
+    services: Vec<String>,
+    slot: Option<u64>,
+    args: &LogFlags,
+) -> Result<()> {
+    let requests = services.into_iter().map(move |id| {
+        let whole = false;
+        LogRequest::Service(LogSource { id, slot, whole })
+    });
+    show(client, stream::iter(requests), args).await
 }
 
 /// Follows or prints the logs of a service, or of one task.
 pub async fn run(client: &Client, name: &str, args: &LogFlags) -> Result<()> {
-    let logs = Logs::new(client, args)?;
-    logs.read(name).await?;
-    Ok(logs.finish()?)
+    show(client, stream::iter([find(client, name).await?]), args).await
 }
 
-/// The part of a log to read.
-#[derive(Clone)]
-struct Query {
-    follow: bool,
-    tail: String,
-    /// The parameters `since` and `until`.
-    period: Vec<(&'static str, String)>,
+async fn find(client: &Client, name: &str) -> Result<LogRequest> {
+    let source = |id| LogSource {
+        id,
+        ..LogSource::default()
+    };
+    let target = segment(name);
+    let service = client.get(&format!("/services/{target}"));
+    let no_service = match service.json::<Service>().await {
+        Err(error) if error.is_not_found() => error,
+        service => return Ok(LogRequest::Service(source(service?.id))),
+    };
+    match client.get(&format!("/tasks/{target}")).json::<Task>().await {
+        Err(error) if error.is_not_found() => {
+            bail!("no such task or service: {name}{}", no_service.hint())
+        }
+        task => Ok(LogRequest::Task(source(task?.id))),
+    }
 }
 
-impl Query {
-    fn everything(follow: bool) -> Self {
-        Self {
-            follow,
-            tail: "all".to_owned(),
-            period: Vec::new(),
+/// Prints the logs that `requests` ask for, until these have ended.
+pub(super) async fn show(
+    client: &Client,
+    requests: impl Stream<Item = LogRequest> + Send + Sync + 'static,
+    args: &LogFlags,
+) -> Result<()> {
+    let mut call = client.post_orch("/logs");
+    for (key, time) in [("since", &args.since), ("until", &args.until)] {
+        if let Some(time) = time {
+            call = call.query(key, &unix_time(time, Timestamp::now())?);
         }
     }
-
-    fn get<'c>(&self, client: &'c Client, path: &str) -> Call<'c> {
-        let period = self.period.iter();
-        period.fold(client.get(path), |call, (key, time)| call.query(key, time))
+    let call = call.query("follow", flag(args.follow));
+    let events = call.query("tail", &args.tail).lines(requests).stream();
+    let events = events.await?;
+    let (printer, began) = (RefCell::new(Printer::new(args)), Notify::new());
+    let mut reading = std::pin::pin!(json_lines(events, |line| {
+        let event = serde_json::from_str(line).context("cannot read the daemon's logs")?;
+        if !matches!(event, LogEvent::Warning(_)) {
+            began.notify_one();
+        }
+        printer.borrow_mut().add(event)
+    }));
+    // Of followed logs, only the lines that arrive at once are sorted.
+    let backlog = async {
+        began.notified().await;
+        tokio::time::sleep(BACKLOG).await;
+    };
+    tokio::select! {
+        read = &mut reading => read?,
+        () = backlog, if args.follow => {
+            printer.borrow_mut().sorter.release()?;
+            reading.await?;
+        }
     }
+    Ok(printer.borrow_mut().finish()?)
 }
 
-/// What the logs of one command share.
-pub(super) struct Logs<'a> {
-    client: &'a Client,
+/// A line of a task, or a part of a long one.
+struct Line<'a> {
+    target: LogTarget,
+    time: &'a str,
+    details: &'a str,
+    text: &'a [u8],
+}
+
+struct Printer<'a> {
     args: &'a LogFlags,
-    query: Query,
-    sorter: RefCell<Sorter>,
-    warnings: RefCell<Vec<String>>,
-}
-
-impl<'a> Logs<'a> {
-    pub(super) fn new(client: &'a Client, args: &'a LogFlags) -> Result<Self> {
-        let mut period = Vec::new();
-        for (key, time) in [("since", &args.since), ("until", &args.until)] {
-            if let Some(time) = time {
-                period.push((key, unix_time(time, Timestamp::now())?));
-            }
-        }
-        Ok(Self {
-            client,
-            args,
-            query: Query {
-                follow: args.follow,
-                tail: args.tail.clone(),
-                period,
-            },
-            sorter: RefCell::new(Sorter::new()),
-            warnings: RefCell::default(),
-        })
-    }
-
-    /// Warnings come after the last line, if there is one, where they are seen.
-    fn warn(&self, warning: String) {
-        match self.args.follow {
-            true => warn(&[warning]),
-            false => self.warnings.borrow_mut().push(warning),
-        }
-    }
-
-    pub(super) fn finish(&self) -> io::Result<()> {
-        self.sorter.borrow_mut().release()?;
-        warn(&self.warnings.take());
-        Ok(())
-    }
-
-    /// The output for a task's line on this stream.
-    fn output(&self, stream: LogTarget) -> LogTarget {
-        if self.args.joins_streams {
-            LogTarget::Stdout
-        } else {
-            stream
-        }
-    }
-
-    /// Returns `None` if it has printed the log already.
-    async fn open(&self, source: &Source, query: &Query) -> Result<Option<LogStream>> {
-        let call = |timestamps, details| {
-            query
-                .get(self.client, &format!("{}/logs", source.path))
-                .query("stdout", "1")
-                .query("stderr", "1")
-                .query("follow", flag(query.follow))
-                .query("timestamps", flag(timestamps))
-                .query("details", flag(details))
-                .query("tail", &query.tail)
-        };
-        let stream = match source.has_terminal {
-            true => call(true, true).framed_log().await?,
-            false => Some(LogStream::new(call(true, true).stream().await?, false)),
-        };
-        if stream.is_none() {
-            // An older daemon sends a terminal's output as it is, which cannot be sorted.
-            let args = self.args;
-            ensure!(args.until.is_none(), NEEDS_UPGRADE);
-            let mut stream =
-                LogStream::new(call(args.timestamps, args.details).stream().await?, true);
-            while let Some(frame) = stream.next().await? {
-                write(frame.target, &frame.payload)?;
-            }
-        }
-        Ok(stream)
-    }
-
-    async fn read(&self, name: &str) -> Result<()> {
-        let source = Source::find(self.client, name).await?;
-        let Some(stream) = self.open(&source, &self.query).await? else {
-            return Ok(());
-        };
-        let mut reader = Reader::new(self, &source);
-        if !self.args.follow {
-            reader.read_stream(stream).await?;
-            return reader.read_failed(name, None).await;
-        }
-        reader.read_failed(name, None).await?;
-        self.sorted_at_first(reader.read_stream(stream)).await
-    }
-
-    /// Reads a task's log to its end. After a `cut`, only the lines that exist by then follow.
-    pub(super) async fn read_task(
-        &self,
-        task: &Task,
-        is_new: bool,
-        cut: impl Future,
-    ) -> Result<()> {
-        let source = Source::of_task(task);
-        let mut reader = Reader::new(self, &source);
-        let mut query = self.query.clone();
-        if is_new {
-            query = Query::everything(query.follow);
-        }
-        if query.follow && !task.is_over() {
-            tokio::select! {
-                biased;
-                _ = cut => {}
-                ended = reader.read_task(&query) => return ended,
-            }
-        }
-        if let Some(seen) = reader.tasks.get(&task.id) {
-            let next = seen.time.checked_add(Duration::from_nanos(1))?;
-            query = Query::everything(false);
-            let since = unix_time(&next.to_string(), next)?;
-            query.period.push(("since", since));
-        }
-        query.follow = false;
-        reader.read_task(&query).await
-    }
-
-    /// Reads what the nodes have kept of a service's failed tasks, in one slot or in all.
-    pub(super) async fn read_failed(&self, service: &str, slot: Option<u64>) -> Result<()> {
-        let source = Source::find(self.client, service).await?;
-        Reader::new(self, &source).read_failed(service, slot).await
-    }
-
-    /// Of followed logs, only the lines that arrive at once are sorted.
-    pub(super) async fn sorted_at_first(
-        &self,
-        reading: impl Future<Output = Result<()>>,
-    ) -> Result<()> {
-        let mut reading = std::pin::pin!(reading);
-        if self.args.follow {
-            if let Ok(ended) = tokio::time::timeout(BACKLOG, &mut reading).await {
-                return ended;
-            }
-            self.sorter.borrow_mut().release()?;
-        }
-        reading.await
-    }
-}
-
-const NEEDS_UPGRADE: &str = "--until needs orchd 0.5.0 on the manager";
-
-/// A task of which lines were read.
-#[derive(Default)]
-struct Seen {
-    /// Such as `web.1.abc@n1`; `None` if lines are shown without one.
-    label: Option<String>,
-    /// The latest time so far. A task's own lines keep their order, whatever its clock does.
-    time: Timestamp,
-}
-
-/// Reads the log of one source.
-struct Reader<'a> {
-    logs: &'a Logs<'a>,
-    source: &'a Source,
-    names: TaskNames,
-    tasks: BTreeMap<String, Seen>,
+    sorter: Sorter,
+    /// The latest time of each task. A task's own lines keep their order, whatever its clock does.
+    times: BTreeMap<String, Timestamp>,
+    /// That of the longest label so far.
     width: usize,
+    /// They come after the last line, if there is one, where they are seen.
+    warnings: Vec<String>,
 }
 
-impl<'a> Reader<'a> {
-    fn new(logs: &'a Logs<'a>, source: &'a Source) -> Self {
+impl<'a> Printer<'a> {
+    fn new(args: &'a LogFlags) -> Self {
         Self {
-            logs,
-            source,
-            names: TaskNames::default(),
-            tasks: BTreeMap::new(),
+            args,
+            sorter: Sorter::new(),
+            times: BTreeMap::new(),
             width: 0,
+            warnings: Vec::new(),
         }
     }
 
-    /// A task that has left the history since it was listed has no log any more.
-    async fn read_task(&mut self, query: &Query) -> Result<()> {
-        match self.logs.open(self.source, query).await {
-            Ok(Some(stream)) => self.read_stream(stream).await,
-            Err(error)
-                if !error
-                    .downcast_ref()
-                    .is_some_and(client::Error::is_not_found) =>
-            {
-                Err(error)
+    fn add(&mut self, event: LogEvent) -> Result<()> {
+        match event {
+            LogEvent::Lines { origin, lines } => {
+                let label = self.label(&origin);
+                for line in &lines {
+                    let text = BASE64_STANDARD.decode(&line.data);
+                    let line = Line {
+                        target: self.output(line.stderr),
+                        time: &line.time,
+                        details: &line.details,
+                        text: &text.context("cannot read a line of the daemon's logs")?,
+                    };
+                    self.add_line(&origin, label.as_deref(), &line)?;
+                }
             }
-            Ok(None) | Err(_) => Ok(()),
-        }
-    }
-
-    async fn read_stream(&mut self, mut stream: LogStream) -> Result<()> {
-        while let Some(frame) = stream.next().await? {
-            if frame.target == LogTarget::Failure {
-                bail!("{}", String::from_utf8_lossy(&frame.payload));
-            }
-            let mut line = Line::parse(&frame).context("a log line without its timestamp")?;
-            line.target = self.logs.output(line.target);
-            let task = line.detail(CONTEXT[2]);
-            if !self.tasks.contains_key(task) {
-                self.meet(task, line.detail(CONTEXT[0]), None).await?;
-            }
-            self.add(task, &line)?;
+            LogEvent::Failed { origin, task } => self.add_failed(&origin, &task)?,
+            LogEvent::Warning(warning) if self.args.follow => warn(&[warning]),
+            LogEvent::Warning(warning) => self.warnings.push(warning),
+            LogEvent::Error(error) => bail!(error),
         }
         Ok(())
     }
 
-    /// Adds what the nodes have kept of failed tasks. A bare `--tail` asks only for recent lines.
-    async fn read_failed(&mut self, name: &str, slot: Option<u64>) -> Result<()> {
-        let (logs, tail) = (self.logs, self.logs.args.tail.parse::<usize>().ok());
-        let is_recent = tail.is_some() && logs.query.period.is_empty();
-        if !self.source.is_service || tail == Some(0) || is_recent {
+    fn finish(&mut self) -> io::Result<()> {
+        self.sorter.release()?;
+        warn(&self.warnings);
+        Ok(())
+    }
+
+    /// The output for a task's line.
+    fn output(&self, is_stderr: bool) -> LogTarget {
+        if is_stderr && !self.args.joins_streams {
+            LogTarget::Stderr
+        } else {
+            LogTarget::Stdout
+        }
+    }
+
+    /// Adds what a node has kept of a failed task, unless the task's own log was read.
+    fn add_failed(&mut self, origin: &LogOrigin, task: &FailedTask) -> io::Result<()> {
+        if self.times.contains_key(&origin.task_id) {
             return Ok(());
         }
-        let found: FailedLogs = match logs
-            .query
-            .get(
-                logs.client,
-                &format!("/orch{}/failed-logs", self.source.path),
-            )
-            .json()
-            .await
-        {
-            // An older daemon has no such route, and keeps unknown ones for admins.
-            Err(error) if error.is_not_found() || error.is_forbidden() => {
-                ensure!(logs.args.until.is_none(), NEEDS_UPGRADE);
-                return Ok(());
-            }
-            found => found?,
-        };
-        for task in &found.tasks {
-            if !self.tasks.contains_key(&task.id) && slot.is_none_or(|slot| slot == task.slot) {
-                self.meet(&task.id, &task.node_id, Some(task.slot)).await?;
-                self.add_failed(task, tail.unwrap_or(usize::MAX))?;
-            }
-        }
-        for warning in found.warnings {
-            logs.warn(format!("The logs of {name} may be incomplete: {warning}"));
-        }
-        Ok(())
-    }
-
-    fn add_failed(&mut self, task: &FailedTask, tail: usize) -> io::Result<()> {
-        let [node, service, id] = CONTEXT;
-        let details = &format!(
-            "{node}{},{service}{},{id}{}",
-            task.node_id, self.source.service, task.id
-        );
-        for line in &task.lines[task.lines.len().saturating_sub(tail)..] {
-            let target = if line.stderr {
-                LogTarget::Stderr
-            } else {
-                LogTarget::Stdout
+        let label = self.label(origin);
+        for line in &task.lines {
+            let line = Line {
+                target: self.output(line.stderr),
+                time: &line.time,
+                details: "",
+                text: line.text.as_bytes(),
             };
-            self.add(
-                &task.id,
-                &Line {
-                    target: self.logs.output(target),
-                    time: &line.time,
-                    details,
-                    text: line.text.as_bytes(),
-                },
-            )?;
+            self.add_line(origin, label.as_deref(), &line)?;
         }
         let kept = if task.truncated {
             "; only its last lines were kept"
@@ -355,83 +188,72 @@ impl<'a> Reader<'a> {
             ""
         };
         let notice = format!("this task failed with exit code {}{kept}\n", task.exit_code);
-        self.add(
-            &task.id,
-            &Line {
-                target: LogTarget::Stderr,
-                time: &task.failed_at,
-                details,
-                text: notice.as_bytes(),
-            },
-        )
+        let notice = Line {
+            target: LogTarget::Stderr,
+            time: &task.failed_at,
+            details: "",
+            text: notice.as_bytes(),
+        };
+        self.add_line(origin, label.as_deref(), &notice)
     }
 
     /// Adds `[TIME ][LABEL    | ][DETAILS ]TEXT`.
-    fn add(&mut self, task: &str, line: &Line<'_>) -> io::Result<()> {
-        let (args, seen) = (
-            self.logs.args,
-            self.tasks.entry(task.to_owned()).or_default(),
-        );
-        seen.time = seen.time.max(line.time.parse().unwrap_or_default());
-        let time = args.timestamps.then(|| format!("{} ", line.time));
-        let label = seen
-            .label
-            .as_ref()
-            .map(|label| format!("{label:<width$}    | ", width = self.width));
-        let is_shown = |detail: &&str| {
-            label.is_none() || !CONTEXT.iter().any(|known| detail.starts_with(known))
-        };
-        let details = args
-            .details
-            .then(|| Vec::from_iter(line.details.split(',').filter(is_shown)).join(",") + " ");
+    fn add_line(
+        &mut self,
+        origin: &LogOrigin,
+        label: Option<&str>,
+        line: &Line<'_>,
+    ) -> io::Result<()> {
+        let latest = self.times.entry(origin.task_id.clone()).or_default();
+        *latest = line
+            .time
+            .parse::<Timestamp>()
+            .unwrap_or_default()
+            .max(*latest);
+        let time = self.args.timestamps.then(|| format!("{} ", line.time));
+        let details = self.args.details.then(|| match label {
+            Some(_) => format!("{} ", line.details),
+            None => format!("{} ", with_origin(line.details, origin)),
+        });
+        let label = label.map(|label| format!("{label:<width$}    | ", width = self.width));
         let prefix = String::from_iter([time, label, details].into_iter().flatten());
-        self.logs.sorter.borrow_mut().add(
-            seen.time,
-            line.target,
-            &[prefix.as_bytes(), line.text].concat(),
-        )
+        let text = [prefix.as_bytes(), line.text].concat();
+        self.sorter.add(*latest, line.target, &text)
     }
 
-    /// Finds the label of a task.
-    async fn meet(&mut self, id: &str, node: &str, slot: Option<u64>) -> Result<()> {
-        let (client, args, service) = (self.logs.client, self.logs.args, &self.source.service);
-        if args.raw || self.source.has_terminal {
-            return Ok(());
+    /// Such as `web.1.abc@n1`; `None` if the task's lines are shown without one.
+    fn label(&mut self, origin: &LogOrigin) -> Option<String> {
+        let (args, id) = (self.args, &origin.task_id);
+        if args.raw || origin.terminal {
+            return None;
         }
-        let slot = match slot {
-            Some(slot) => slot,
-            None => match client
-                .get(&format!("/tasks/{}", segment(id)))
-                .json::<Task>()
-                .await
-            {
-                // In a crash loop, it may have left the history since it was read.
-                Err(error) if error.is_not_found() => 0,
-                task => task?.slot,
-            },
+        let (service, host) = match args.no_resolve {
+            true => (&origin.service_id, &origin.node_id),
+            false => (&origin.service, &origin.host),
         };
-        if !args.no_resolve && !self.names.nodes.contains_key(node) {
-            self.names.services = lookup::service_names(client, &[service.clone()].into()).await?;
-            self.names.nodes = lookup::hostnames(client).await?;
-        }
-        let task = Task {
-            service_id: service.clone(),
-            node_id: node.to_owned(),
-            slot,
-            ..Task::default()
+        let place = match origin.slot {
+            0 => origin.node_id.clone(),
+            slot => slot.to_string(),
         };
-        let shown = match (args.no_task_ids, args.no_trunc) {
+        let id = match (args.no_task_ids, args.no_trunc) {
             (true, _) => String::new(),
             (false, true) => format!(".{id}"),
             (false, false) => format!(".{id:.12}"),
         };
-        let label = format!(
-            "{}{shown}@{}",
-            self.names.task(&task),
-            self.names.node(&task)
-        );
+        let label = format!("{service}.{place}{id}@{host}");
         self.width = self.width.max(label.chars().count());
-        self.tasks.entry(id.to_owned()).or_default().label = Some(label);
-        Ok(())
+        Some(label)
     }
+}
+
+/// A line's details with the IDs of its origin, in the order of their names, as Docker shows them.
+fn with_origin(details: &str, origin: &LogOrigin) -> String {
+    let mut all = vec![
+        format!("com.docker.swarm.node.id={}", origin.node_id),
+        format!("com.docker.swarm.service.id={}", origin.service_id),
+        format!("com.docker.swarm.task.id={}", origin.task_id),
+    ];
+    all.extend(details.split_terminator(',').map(str::to_owned));
+    all.sort_unstable();
+    all.join(",")
 }

@@ -1,41 +1,26 @@
-//! Shows the logs of single tasks. Unlike that of a service, the log of a task has an end.
+//! Shows logs while a command watches their services, and adds those that appear.
 //!
 //! They are written by a thread of their own, so that a slow reader delays neither the command's
 //! other requests nor Ctrl-C.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 
 use anyhow::{Context as _, Result};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::stream;
+use orch_api_types::orch::{LogRequest, LogSource};
 use tokio::sync::{mpsc, oneshot};
 
-use super::service_logs::Logs;
+use super::service_logs;
 use crate::args::LogFlags;
 use crate::client::Client;
-use crate::model::Task;
-
-/// The most logs that are read at a time. Each needs a connection, and further ones wait.
-pub const MAX_STREAMS: usize = 100;
 
 /// The logs that a command shows.
 pub struct TaskLogs {
-    requests: Option<mpsc::UnboundedSender<Request>>,
-    /// By task. Dropping a sender ends that log at the lines which exist by then.
-    cuts: BTreeMap<String, Option<oneshot::Sender<()>>>,
+    requests: mpsc::UnboundedSender<LogRequest>,
+    /// The IDs of the services and tasks that were added.
+    added: BTreeSet<String>,
     ended: oneshot::Receiver<Result<()>>,
-}
-
-enum Request {
-    Task {
-        task: Box<Task>,
-        is_new: bool,
-        cut: oneshot::Receiver<()>,
-    },
-    Failed {
-        service: String,
-        slot: Option<u64>,
-    },
 }
 
 impl TaskLogs {
@@ -48,69 +33,52 @@ impl TaskLogs {
             drop(result.send(show(&client, &flags, received)));
         })?;
         Ok(Self {
-            requests: Some(requests),
-            cuts: BTreeMap::new(),
+            requests,
+            added: BTreeSet::new(),
             ended,
         })
     }
 
-    /// Shows a task's log, unless it is shown already. `--since` and `--tail` do not apply to a
-    /// task that `is_new`.
-    pub fn add(&mut self, task: &Task, is_new: bool) {
-        if !self.cuts.contains_key(&task.id) {
-            let (sender, cut) = oneshot::channel();
-            self.cuts.insert(task.id.clone(), Some(sender));
-            let task = Box::new(task.clone());
-            self.request(Request::Task { task, is_new, cut });
+    /// Shows the logs of a service's tasks, unless they are shown already.
+    pub fn add_service(&mut self, service: LogSource) {
+        if self.added.insert(service.id.clone()) {
+            self.request(LogRequest::Service(service));
         }
     }
 
-    /// Shows what the nodes have kept of a service's failed tasks that have left its history.
-    pub fn add_failed(&self, service: &str, slot: Option<u64>) {
-        let service = service.to_owned();
-        self.request(Request::Failed { service, slot });
+    /// Shows a task's log, unless it is shown already.
+    pub fn add_task(&mut self, task: LogSource) {
+        if self.added.insert(task.id.clone()) {
+            self.request(LogRequest::Task(task));
+        }
     }
 
-    /// Stops waiting for further lines of a task.
-    pub fn cut(&mut self, task: &Task) {
-        self.cuts.insert(task.id.clone(), None);
+    /// Waits until the logs are written as far as they go by now.
+    pub async fn finish(mut self) -> Result<()> {
+        self.request(LogRequest::Finish);
+        self.ended().await
     }
 
-    /// Says that no more logs will be added.
-    pub fn close(&mut self) {
-        self.requests = None;
-    }
-
-    /// Returns at the first error, or when it is closed and all lines are written.
+    /// Before [`Self::finish`], this returns only with an error.
     pub async fn ended(&mut self) -> Result<()> {
         (&mut self.ended).await.context("cannot show the logs")?
     }
 
-    fn request(&self, request: Request) {
-        if let Some(requests) = &self.requests {
-            // If this fails, `ended` has the reason.
-            drop(requests.send(request));
-        }
+    fn request(&self, request: LogRequest) {
+        // If this fails, `ended` has the reason.
+        drop(self.requests.send(request));
     }
 }
 
 fn show(
     client: &Client,
     flags: &LogFlags,
-    mut requests: mpsc::UnboundedReceiver<Request>,
+    mut requests: mpsc::UnboundedReceiver<LogRequest>,
 ) -> Result<()> {
-    let logs = &Logs::new(client, flags)?;
-    let requests = stream::poll_fn(|context| requests.poll_recv(context)).map(Ok);
-    let reading = requests.try_for_each_concurrent(MAX_STREAMS, |request| async move {
-        match request {
-            Request::Task { task, is_new, cut } => logs.read_task(&task, is_new, cut).await,
-            Request::Failed { service, slot } => logs.read_failed(&service, slot).await,
-        }
-    });
+    let requests = stream::poll_fn(move |context| requests.poll_recv(context));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(logs.sorted_at_first(reading))?;
-    logs.finish()?;
+    runtime.block_on(service_logs::show(client, requests, flags))?;
     Ok(io::stdout().flush()?)
 }

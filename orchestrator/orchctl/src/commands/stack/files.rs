@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use orch_compose::{Document, EnvFiles, MAX_BYTES, Options, Source};
+use orch_stack_file::{Document, EnvFiles, MAX_BYTES, Options, Source};
 
 use super::failed;
 use crate::args::ComposeFiles;
@@ -82,10 +82,10 @@ pub fn load(files: &ComposeFiles, variables: &Variables, interpolate: bool) -> R
         variables: &|name| variables.get(name),
         interpolate,
     };
-    let document = orch_compose::load(&sources, options)?;
+    let document = orch_stack_file::load(&sources, options)?;
     let files = sources
         .iter()
-        .filter_map(|source| orch_compose::parse(*source).ok());
+        .filter_map(|source| orch_stack_file::parse(*source).ok());
     let ignored = Vec::from_iter(files.flat_map(|file| crate::stack::ignored_extensions(&file)));
     for warning in document.warnings.iter().chain(&ignored) {
         output::diagnostic(&warning.to_string());

@@ -16,7 +16,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::Sleep;
 use orch_common::labels::sleep::AFTER;
-use orch_stack::labels::KEPT;
+use orch_project::labels::KEPT;
 use serde_json::{Value, json};
 
 use super::service::{TaskQuery, list as list_services, print_tasks};
@@ -41,14 +41,14 @@ pub async fn run(client: &Client, command: StackCommand) -> Result<()> {
         StackCommand::Logs { flags, stack } => {
             let services = Vec::from_iter(objects(client, "/services", &stack).await?.into_keys());
             ensure!(!services.is_empty(), "nothing found in stack: {stack}");
-            service_logs::run_all(client, &services, &flags).await
+            service_logs::run_all(client, services, None, &flags).await
         }
         StackCommand::Rm { stacks, detach } => {
             let mut failures = Vec::new();
             for stack in &stacks {
                 let detach = detach.unwrap_or(true);
                 let removing = async {
-                    if super::compose::down::remove_if_project(client, stack).await? {
+                    if super::compose::removal::down::remove_if_project(client, stack).await? {
                         return Ok(());
                     }
                     remove(client, stack, detach).await

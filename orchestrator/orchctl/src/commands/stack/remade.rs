@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use orch_api_types::Mode;
-use orch_compose::Diagnostic;
+use orch_stack_file::Diagnostic;
 use serde_json::{Value, json};
 
 use super::objects;

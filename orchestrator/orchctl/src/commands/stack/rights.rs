@@ -45,7 +45,7 @@ const KEYS: [(&str, &str); 31] = [
     ("Labels.orch.engine-socket", "volumes"),
 ];
 
-/// The caller, if it may not use the manager's engine. Older daemons have no roles.
+/// The caller, if it may not use the manager's engine. Docker has no roles.
 pub async fn limited_caller(client: &Client) -> Option<Caller> {
     let caller = client.get_orch("/caller").json::<Caller>().await;
     caller.ok().filter(|caller| !caller.may_use_engine)
@@ -79,12 +79,8 @@ pub async fn check(
         configs: stack.configs.iter().map(file).collect(),
         images,
     };
-    let mut missing: Vec<MissingRight> =
-        match client.post_orch("/stacks/check").body(&draft)?.json().await {
-            // orchd 0.4.0 lacks the route, and refuses each change when it comes.
-            Err(error) if error.is_forbidden() => Vec::new(),
-            missing => missing?,
-        };
+    let call = client.post_orch("/stacks/check").body(&draft)?;
+    let mut missing: Vec<MissingRight> = call.json().await?;
     // A project's placement groups are named after its volumes, so one edit corrects both.
     if missing
         .iter()

@@ -88,7 +88,7 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
     }
 }
 
-/// Says which data stays behind if a node is drained or removed. An older daemon cannot tell.
+/// Says which data stays behind if a node is drained or removed. Docker cannot tell.
 pub(super) async fn warn_of_left_data(client: &Client, node: &str, is_removal: bool) {
     let call = client.get_orch(&format!("/nodes/{}/volumes/warnings", segment(node)));
     let warnings = call

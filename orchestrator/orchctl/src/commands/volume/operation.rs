@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use orch_api_types::orch::{Volume, VolumeChanged, VolumeOperation};
-use orch_stack::readiness::Baseline;
-use tokio::time::{Instant, sleep};
+use orch_project::readiness::Baseline;
+use tokio::time::sleep;
 
 use super::restarts;
 use crate::args::WaitFlags;
-use crate::client::{Call, Client};
+use crate::client::{self, Call, Client};
 use crate::output;
+use crate::poll::poll_until;
 use crate::progress::Display;
 
 pub(super) const POLL: Duration = Duration::from_millis(200);
@@ -98,14 +99,10 @@ pub(super) async fn detached(name: &str) {
 
 /// Reads a volume, and waits for a manager that does not respond.
 pub(super) async fn poll(client: &Client, name: &str) -> Result<Volume> {
-    let began = Instant::now();
-    loop {
-        match super::get(client, name).json().await {
-            Err(error) if !error.is_not_found() && began.elapsed() < OUTAGE_TIMEOUT => {}
-            result => return Ok(result?),
-        }
-        sleep(POLL).await;
-    }
+    let read = || super::get(client, name).json();
+    let is_final =
+        |read: &Result<_, client::Error>| !matches!(read, Err(error) if !error.is_not_found());
+    Ok(poll_until(POLL, OUTAGE_TIMEOUT, read, is_final).await?)
 }
 
 /// `None` if the user has detached with Ctrl-C.

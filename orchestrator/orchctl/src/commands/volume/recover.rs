@@ -8,7 +8,7 @@ use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::{LostVolume, Volume, VolumeRecovery, Volumes};
 use orch_api_types::text::printable;
-use orch_stack::readiness::Baseline;
+use orch_project::readiness::Baseline;
 use tokio::time::{Instant, sleep};
 
 use super::restore::{confirm, describe_snapshot, encode_companions, node_of};

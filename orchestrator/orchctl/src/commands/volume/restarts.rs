@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use orch_api_types::orch::Volume;
-use orch_stack::Names;
-use orch_stack::readiness::{Baseline, Desired, Goal, Readiness, ServiceView};
-use orch_stack::watch::Watch;
+use orch_project::Names;
+use orch_project::readiness::{Baseline, Desired, Goal, Readiness, ServiceView};
+use orch_project::watch::Watch;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;

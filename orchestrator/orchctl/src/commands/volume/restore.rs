@@ -78,10 +78,6 @@ fn companions(name: &str, chosen: Option<&VolumeSnapshot>) -> Result<BTreeMap<St
         .with_context(|| {
             format!("--together needs a complete backup: see \"orchctl volume snapshots {name}\"")
         })?;
-    ensure!(
-        !chosen.relation.is_empty(),
-        "--together needs orchd 0.6.0 on the manager"
-    );
     if let Some((other, _)) = chosen.companions.iter().find(|(_, id)| id.is_empty()) {
         bail!(
             "{name} was saved together with {other}, whose snapshot is missing: choose another \

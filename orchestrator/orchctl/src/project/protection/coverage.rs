@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_common::labels::container::{DEVICES, PRIVILEGED};
 use orch_common::labels::endpoint::PRIMARY;
 use orch_common::labels::volumes::{BACKUP, CONSISTENCY, POLICY, RECOVER_MAX_LOSS, REPOSITORY};
-use orch_stack::labels::NO_BACKUP;
+use orch_project::labels::NO_BACKUP;
 use serde_json::{Value, json};
 
 use super::Setting;

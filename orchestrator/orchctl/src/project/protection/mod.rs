@@ -11,7 +11,7 @@ use orch_api_types::{Labels, ServiceSpec};
 use orch_common::labels::volumes::{
     BACKUP, KEEP, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY, VERIFY,
 };
-use orch_compose::Node;
+use orch_stack_file::Node;
 
 use super::{Project, Service};
 use crate::args::ProtectionFlags;

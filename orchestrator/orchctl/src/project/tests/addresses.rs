@@ -16,7 +16,7 @@ fn on_lan(lan: &Value, services: &Value) -> Project {
         name: "",
         bytes: text.as_bytes(),
     };
-    let written = orch_compose::parse(source).unwrap();
+    let written = orch_stack_file::parse(source).unwrap();
     Project::read(config, &written, &|_| ConfigFile::Plain).unwrap()
 }
 

@@ -1,8 +1,8 @@
 //! `--sleep-after` and `--ports`.
 
 use orch_common::labels::sleep::{AFTER, DEPENDS_ON};
-use orch_stack::labels::FLAG;
-use orch_stack::record::Record;
+use orch_project::labels::FLAG;
+use orch_project::record::Record;
 
 use super::*;
 

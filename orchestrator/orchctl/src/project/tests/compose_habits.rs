@@ -196,7 +196,7 @@ fn anonymous_volume_belongs_to_one_service_even_if_another_name_begins_alike() {
     for key in ["db", "db_test"] {
         let name = volume(&format!("p_{key}"));
         assert_eq!(
-            orch_stack::labels::owner_of_anonymous(&name, "p"),
+            orch_project::labels::owner_of_anonymous(&name, "p"),
             Some(key)
         );
     }

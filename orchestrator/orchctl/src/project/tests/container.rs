@@ -31,11 +31,6 @@ fn hooks_runtime_and_tuning_keys_reach_the_spec() {
     );
     assert_eq!(task.restart_policy.unwrap().condition, "any");
     assert_eq!(task.resources.reservations.nano_cpus, 0);
-
-    let mut older = project(&json!({ "web": keys }), &json!({})).unwrap();
-    older.leave_out_cpu_shares();
-    let task = &specs_of(&older).unwrap()["p_web"].task_template;
-    assert!(!task.container_spec.labels.contains_key("orch.cpu-shares"));
 }
 
 #[test]

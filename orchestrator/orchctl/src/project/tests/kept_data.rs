@@ -88,7 +88,6 @@ fn refusals(services: &Value, moved: &Value, undefined: &[&str]) -> String {
             deployed,
             removed,
             volumes,
-            is_below_level_5: false,
         };
         project.nest(&found).unwrap();
         let all = project.select(&[], true).unwrap();

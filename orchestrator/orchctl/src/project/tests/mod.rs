@@ -60,7 +60,7 @@ fn project(services: &Value, extension: &Value) -> Result<Project> {
         service["image"] = json!(service["image"].as_str().unwrap_or("x"));
     }
     let text = config.to_string();
-    let written = orch_compose::parse(Source {
+    let written = orch_stack_file::parse(Source {
         name: "",
         bytes: text.as_bytes(),
     })?;

@@ -100,19 +100,3 @@ fn host_modes_become_labels_and_defaults_do_not() {
         );
     }
 }
-
-#[test]
-fn older_cluster_still_takes_a_shareable_ipc_namespace() {
-    let project = project(&json!({"a": {"ipc": "shareable"}}), &json!({})).unwrap();
-    for is_below_level_6 in [false, true] {
-        let plan = Plan {
-            is_below_level_6,
-            ..Plan::default()
-        };
-        let stack = project
-            .stack(&["a".to_owned()].into(), &plan)
-            .unwrap()
-            .to_yaml();
-        assert_eq!(stack.contains(IPC), !is_below_level_6);
-    }
-}

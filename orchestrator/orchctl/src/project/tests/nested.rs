@@ -83,7 +83,6 @@ impl Case {
             deployed: &self.deployed,
             removed: &self.removed,
             volumes: &self.volumes,
-            is_below_level_5: false,
         })?;
         Ok(project)
     }

@@ -33,7 +33,6 @@ fn given_directory_is_private_or_files_only_if_no_service_can_have_data_there() 
             deployed: &BTreeMap::new(),
             removed: &FormerMounts::new(),
             volumes: &[],
-            is_below_level_5: false,
         };
         project.nest(&found).unwrap();
         project.make_given_private("-run-1", &|_| usage);

@@ -153,7 +153,7 @@ fn flag_overrides_the_file_even_after_down_until_a_flag_removes_it() {
         );
         former.insert(
             "db".to_owned(),
-            orch_stack::translate::lasting_flags(&spec.labels),
+            orch_project::translate::lasting_flags(&spec.labels),
         );
     }
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use orch_api_types::Labels;
 use orch_api_types::orch::Sleep;
 use orch_common::Check;
-use orch_stack::labels::{NAMESPACE, RUN_NAME, is_stopped};
+use orch_project::labels::{NAMESPACE, RUN_NAME, is_stopped};
 use serde::Serialize;
 use serde_json::json;
 

@@ -156,7 +156,7 @@ fn row(task: &Task, name: String, names: &TaskNames, truncate: bool, now: Timest
 /// The task's state and its age. While the image is pulled, also how much of it is there.
 fn current_state(task: &Task, age: &str) -> String {
     let state = capitalize(&task.status.state);
-    match (task.status.cause(), task.status.progress()) {
+    match (task.status.cause, task.status.progress()) {
         (Some(cause @ Cause::Pulling), Some(progress)) => {
             let share = cause.detail(progress);
             format!("{state} {age} ago ({share} of its image)")

@@ -40,6 +40,7 @@ mod tests {
         assert_eq!(waits_for(&task), "no suitable node (1 is full)");
         task.status = Default::default();
         task.status.state = "preparing".to_owned();
+        task.status.cause = Some(orch_common::Cause::Pulling);
         task.status.message = "pulling image: 40 %".to_owned();
         assert_eq!(waits_for(&task), "pulling image: 40 %");
     }

@@ -47,7 +47,7 @@ checkouts() {
 
 deployer() {
     orchctl api enable
-    orchctl token create ci --role deployer --stack deployer --context ci.context >/dev/null
+    orchctl token create ci --role deployer --stack deployer --context-file ci.context >/dev/null
     docker context import ci ci.context
     unset DOCKER_HOST ORCH_HOST
     orchctl() { command orchctl --context ci "$@"; }

@@ -55,7 +55,7 @@ said driver_opts.device
 
 # A deployer uses an operator's network as it is, and another one only with a grant.
 orchctl api enable
-orchctl token create ci --role deployer --stack ci --context ci.context >/dev/null
+orchctl token create ci --role deployer --stack ci --context-file ci.context >/dev/null
 docker context import ci ci.context
 orchctl network create -d overlay --internal --subnet 10.78.0.0/24 \
     --label com.docker.stack.namespace=ci ci_default

@@ -15,8 +15,8 @@ use crate::lab::layout::{
     Description, PREFIX_LEN, PREFIX6_LEN, SWITCH_NUMBER, address, address6, internet_address,
     switch_address,
 };
-use crate::lab::links::{SECOND_UPLINK, UPLINK};
-use crate::lab::{nat, vpn};
+use crate::lab::wiring::links::{SECOND_UPLINK, UPLINK};
+use crate::lab::wiring::{nat, vpn};
 
 /// Folder for systemd units that a host's administrator adds.
 const UNITS: &str = "etc/systemd/system";

@@ -13,8 +13,8 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use xtask_base::cmd::Cmd;
 
-use super::host::Host;
-use super::layout::NETNS_PREFIX;
+use crate::lab::host::Host;
+use crate::lab::layout::NETNS_PREFIX;
 
 /// The kernel's name for the algorithm.
 pub const CUBIC: &str = "cubic";

@@ -7,12 +7,12 @@ use anyhow::{Result, ensure};
 use xtask_base::wait::{self, secs};
 use xtask_base::workspace::{self, Build};
 
-use super::host::cmd_in;
-use super::layout::{SWITCH, netns};
 use super::links::{self, BRIDGE, ip};
+use crate::lab::host::cmd_in;
+use crate::lab::layout::{SWITCH, netns};
 
 /// Starts the relay for the host `name`. It ends with the lab.
-pub(super) fn create(name: &str, round_trip_ms: u16, mtu: u16) -> Result<()> {
+pub(crate) fn create(name: &str, round_trip_ms: u16, mtu: u16) -> Result<()> {
     let (switch, bridge) = (netns(SWITCH), bridge_name(name));
     let taps = [format!("near-{name}"), format!("far-{name}")];
     // With ARP, this bridge would answer for the switch's address.
@@ -52,7 +52,7 @@ fn probe() -> PathBuf {
 }
 
 /// Moves the port of the host `name` behind its relay.
-pub(super) fn insert(name: &str) -> Result<()> {
+pub(crate) fn insert(name: &str) -> Result<()> {
     let (switch, port, bridge) = (netns(SWITCH), links::port(name), bridge_name(name));
     ip(&format!("-n {switch} link set {port} master {bridge}"))
 }

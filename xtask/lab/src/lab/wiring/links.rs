@@ -5,7 +5,7 @@
 use anyhow::Result;
 use xtask_base::cmd::Cmd;
 
-use super::layout::{
+use crate::lab::layout::{
     CLIENT, CLIENT_NUMBER, INTERNET, INTERNET_SERVER, PREFIX_LEN, PREFIX6_LEN, SWITCH,
     SWITCH_NUMBER, address, address6, internet_address, netns,
 };
@@ -14,7 +14,7 @@ use super::layout::{
 pub const UPLINK: &str = "eth0";
 /// Name of a host's interface towards the Internet, if the lab has a second uplink.
 pub const SECOND_UPLINK: &str = "eth1";
-pub(super) const BRIDGE: &str = "br0";
+pub(crate) const BRIDGE: &str = "br0";
 
 /// Makes the switch and the machine `client`, for packets of up to `mtu` bytes.
 pub fn create(mtu: u16) -> Result<()> {
@@ -179,10 +179,10 @@ pub fn join(ends: [(&str, &str); 2]) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn port(name: &str) -> String {
+pub(crate) fn port(name: &str) -> String {
     format!("to-{name}")
 }
 
-pub(super) fn ip(words: &str) -> Result<()> {
+pub(crate) fn ip(words: &str) -> Result<()> {
     Cmd::new("ip").words(words).ok().map(drop)
 }

@@ -4,9 +4,9 @@
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use super::host::{Host, cmd_in};
-use super::layout::{Kind, PREFIX_LEN, SWITCH_NUMBER, address6, netns, switch_address};
 use super::links::{self, UPLINK, ip};
+use crate::lab::host::{Host, cmd_in};
+use crate::lab::layout::{Kind, PREFIX_LEN, SWITCH_NUMBER, address6, netns, switch_address};
 
 /// The IPv4 address of every host behind NAT, as different providers may assign the same one.
 pub const PRIVATE_ADDRESS: &str = "172.31.0.3";
@@ -25,7 +25,7 @@ pub enum Nat {
 }
 
 /// Puts a router in front of a host that [`links::wire`] has just connected to the switch.
-pub(super) fn insert(host: Host, nat: Nat, mtu: u16) -> Result<()> {
+pub(crate) fn insert(host: Host, nat: Nat, mtu: u16) -> Result<()> {
     let name = router_name(host);
     links::create_namespace(&name)?;
     let (inner, router) = (netns(&host.name()), netns(&name));
@@ -40,7 +40,7 @@ pub(super) fn insert(host: Host, nat: Nat, mtu: u16) -> Result<()> {
         Nat::Outbound => "",
     };
     cmd_in(&name, "sh")
-        .args(["-c", include_str!("nat.sh")])
+        .args(["-c", include_str!("../nat.sh")])
         .env("PUBLIC", host.address())
         .env("PUBLIC6", host.address6())
         .env("PRIVATE", PRIVATE_ADDRESS)
@@ -65,12 +65,12 @@ pub(super) fn insert(host: Host, nat: Nat, mtu: u16) -> Result<()> {
 }
 
 /// Removes a host's router.
-pub(super) fn remove(host: Host) -> Result<()> {
+pub(crate) fn remove(host: Host) -> Result<()> {
     ip(&format!("netns delete {}", netns(&router_name(host))))
 }
 
 /// The addresses and gateways of a full host behind NAT, for systemd-networkd.
-pub(super) fn network_settings(number: u8) -> String {
+pub(crate) fn network_settings(number: u8) -> String {
     format!(
         "Address={PRIVATE_ADDRESS}/{PREFIX_LEN}\nAddress={}/128\n\
          Gateway={GATEWAY}\nGateway={GATEWAY6}\n",

@@ -6,9 +6,9 @@ use anyhow::Result;
 use xtask_base::cmd::Cmd;
 use xtask_base::suite;
 
-use super::full::debian;
-use super::host::Host;
-use super::images::{Image, add_programs, busybox};
+use crate::lab::full::debian;
+use crate::lab::host::Host;
+use crate::lab::images::{Image, add_programs, busybox};
 
 const ROOT: &str = "/var/cache/orchd-lab/nebula";
 

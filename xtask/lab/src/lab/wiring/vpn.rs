@@ -5,9 +5,9 @@
 use anyhow::Result;
 use xtask_base::cmd::Cmd;
 
-use super::environment::in_debian;
-use super::host::{Host, cmd_in};
-use super::layout::{
+use crate::lab::environment::in_debian;
+use crate::lab::host::{Host, cmd_in};
+use crate::lab::layout::{
     CLIENT, CLIENT_NUMBER, SWITCH, SWITCH_NUMBER, address, client_address, netns, switch_address,
     vpn_address,
 };

@@ -1,7 +1,7 @@
 //! What the docker CLI posts (recorded from docker 28.2), and random specs that are encoded and
 //! decoded again.
 
-use orch_core::ids::NetworkId;
+use orch_core::base::ids::NetworkId;
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -23,7 +23,7 @@ fn plain() -> Value {
 
 /// `docker service create` with about every flag that a replicated service can have.
 fn full() -> Value {
-    serde_json::from_str(include_str!("../service_create_full.json")).unwrap()
+    serde_json::from_str(include_str!("../../service_create_full.json")).unwrap()
 }
 
 fn refused(place: &str, value: Value) -> String {

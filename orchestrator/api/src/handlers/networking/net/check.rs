@@ -8,8 +8,8 @@ use axum::extract::State;
 use http::StatusCode;
 use orch_api_types::orch;
 use orch_api_types::text::short_list;
-use orch_core::network::policy::{Finding, Identity, Server, Traffic, resolve};
-use orch_core::network::{self, DesiredNetwork, Protocol, Vni};
+use orch_core::networking::network::policy::{Finding, Identity, Server, Traffic, resolve};
+use orch_core::networking::network::{self, DesiredNetwork, Protocol, Vni};
 use orch_core::store::State as Store;
 use orch_dataplane::trace::Transport;
 

@@ -11,10 +11,10 @@ use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch::{EjectedTask, Ejections};
 use orch_api_types::text::short_list;
+use orch_core::base::ids::NodeId;
 use orch_core::control::{failing_canary_ports, task_name};
-use orch_core::ids::NodeId;
-use orch_core::network::Vni;
-use orch_core::objects::{Level, Service, Task};
+use orch_core::networking::network::Vni;
+use orch_core::objects::{Service, Task};
 use orch_core::store::State as Store;
 use orchd_cluster::rpc::control::Control;
 use orchd_node::netplane::NetPlane;
@@ -127,7 +127,7 @@ pub async fn collect(manager: &Control, state: &Store, tasks: &[&Task]) -> Repor
     }
     let nodes: Vec<NodeId> = state
         .nodes()
-        .filter(|node| node.may_serve() && node.level() >= Level::FOURTH)
+        .filter(|node| node.may_serve())
         .map(|node| node.id.clone())
         .collect();
     let asked = nodes.len();

@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use orch_api_types::orch;
-use orch_core::network::Vni;
+use orch_core::networking::network::Vni;
 use orch_dataplane::{
     FlowDecision, FlowEntry, FlowEvent, FlowExit, FlowOrigin, FlowState, FlowTables,
 };

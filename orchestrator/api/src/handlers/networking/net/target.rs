@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_dataplane::trace::Transport;
 
 use crate::error::ApiError;

@@ -3,7 +3,7 @@
 use orch_core::control::Command;
 use orch_core::control::stack::{DryRun, StackCommand, Submission};
 use orch_core::store::State;
-use orch_stack::plan::{Action, Effect, Kind, Step};
+use orch_project::plan::{Action, Effect, Kind, Step};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 

@@ -6,14 +6,14 @@ use http::Method;
 use orch_api_types::orch::NodeVolume;
 use orch_core::control::stack::{Submission, check_data_source, current_stack};
 use orch_core::store;
-use orch_stack::record::OwnedVolume;
-use orch_stack::request::Operation;
+use orch_project::record::OwnedVolume;
+use orch_project::request::Operation;
 use orchd_cluster::manager::now;
 
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
-use crate::handlers::stack_volumes::ask_all;
+use crate::handlers::projects::stack_volumes::ask_all;
 use crate::wire::extract::{Params, Path};
 
 /// `GET /orch/stacks/{name}/data-source?source=STACK`: the volumes of the source's directories,

@@ -11,21 +11,21 @@ use orch_core::control::stack::StackCommand;
 use orch_core::control::{Actor, Command};
 use orch_core::objects::StackPlan;
 use orch_core::objects::token::Role;
-use orch_core::volume_lifecycle::users_by_volume;
-use orch_stack::Names;
-use orch_stack::plan::Deleted;
+use orch_core::volumes::volume_lifecycle::users_by_volume;
+use orch_project::Names;
+use orch_project::plan::Deleted;
 use orchd_cluster::rpc::control::{Control, Freshness};
+use orchd_loops::Backoff;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::context::Api;
 use crate::error::ApiError;
-use crate::handlers::stack_volumes;
+use crate::handlers::projects::stack_volumes;
 use crate::wire::extract::Params;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// The first and the longest time between two attempts to store the result.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The pauses between attempts to store the result.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// How many names go into one request to the nodes, whose URL has a limit.
 const BATCH: usize = 100;
 
@@ -72,11 +72,10 @@ async fn carry_out(manager: Control, stored: Arc<StackPlan>) {
         deleted,
     };
     // The plan cannot end without its result. This task is dropped with the plan or the leadership.
-    let mut delay = RETRY_DELAY;
+    let mut backoff = RETRIES;
     while let Err(error) = run(&manager, Command::Stack(report.clone())).await {
         tracing::warn!(stack = stored.stack, %error, "cannot store the result of a deletion yet");
-        tokio::time::sleep(delay).await;
-        delay = (2 * delay).min(MAX_RETRY_DELAY);
+        backoff.wait().await;
     }
 }
 
@@ -93,7 +92,7 @@ async fn delete(
     for batch in Vec::from_iter(names.map(String::as_str)).chunks(BATCH) {
         // A leader that was cut off must not delete by an old state.
         while manager.catch_up().await != Freshness::Current {
-            tokio::time::sleep(RETRY_DELAY).await;
+            tokio::time::sleep(RETRIES.pause()).await;
         }
         let state = manager.state();
         if state.plan_input(&stored.id).is_none() {

@@ -6,9 +6,9 @@ use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch::{Deployment, RollbackAccepted, RollbackRequest};
 use orch_core::control::stack::{PreparedRollback, Rollback};
-use orch_core::problems::Clients;
+use orch_core::monitoring::problems::Clients;
 use orch_core::store::State as Store;
-use orch_stack::request::{Operation, Request, Verb};
+use orch_project::request::{Operation, Request, Verb};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 

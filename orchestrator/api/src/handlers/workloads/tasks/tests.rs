@@ -1,6 +1,6 @@
 //! Which tasks are listed, and how they look.
 
-use orch_core::ids::TaskId;
+use orch_core::base::ids::TaskId;
 use orch_core::store::{Change, ObjectKey};
 use orchd_cluster::fixtures::{network, state};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! The extra backups for new volumes.
 
 use super::*;
-use crate::fixture::faults::with_volume;
+use crate::testing::fixture::faults::with_volume;
 
 fn deploy(bench: &mut Bench, name: &str) {
     let spec = with_volume(service_spec(name, 1), name);

@@ -1,10 +1,10 @@
 //! The snapshots of several copies of a cluster, whose clocks may be wrong.
 
 use super::*;
-use crate::cluster_backup::snapshots::{Relation, check_removal, relations};
-use crate::ids::ClusterId;
+use crate::base::ids::ClusterId;
+use crate::cluster::cluster_backup::snapshots::{Relation, check_removal, relations};
 use crate::objects::writer::{Fork, Writer};
-use crate::snapshots::{Listed, host};
+use crate::volumes::snapshots::{Listed, host};
 
 fn hour(number: u64) -> Timestamp {
     Timestamp::default() + Duration::from_hours(number)
@@ -81,7 +81,10 @@ fn retention_spares_recent_commands_and_counts_extra_backups_separately() {
 fn only_a_predecessor_that_has_ended_is_inherited() {
     use Relation::{Inherited, OtherCluster, OtherCopy, Own};
     let own = written(1, 9, 9);
-    let mut writer = Writer::first(ClusterId::from_random(0));
+    let mut writer = Writer {
+        cluster: ClusterId::from_random(0),
+        forks: Vec::new(),
+    };
     writer.forks.push(Fork {
         state_at: Timestamp::default(),
         writer: ClusterId::from_random(1),

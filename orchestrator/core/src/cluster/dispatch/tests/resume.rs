@@ -1,9 +1,9 @@
 //! Sessions that begin with what the node has.
 
 use super::*;
-use crate::fixture::{dual_stack_spec, on_network};
-use crate::happenings::storage;
 use crate::objects::{Content, FileKind, FileSpec};
+use crate::testing::fixture::{dual_stack_spec, on_network};
+use crate::testing::happenings::storage;
 
 /// Sends the first message of a new leader, and checks that it leads to the whole assignment.
 fn elect(bench: &Bench, node: usize, mut session: Session) -> Session {
@@ -25,7 +25,7 @@ fn occurrences(session: &Session, text: &str) -> usize {
 
 /// Twenty nodes with three dual-stack tasks each.
 fn busy() -> Bench {
-    let mut bench = Bench::with_nodes(20).upgraded();
+    let mut bench = Bench::with_nodes(20);
     let spec = dual_stack_spec("net", &["10.0.9.0/24", "fd00:9::/64"]);
     let network = bench.write(|tx| control::create_network(tx, spec)).unwrap();
     for number in 0..20 {
@@ -93,20 +93,19 @@ fn election_sends_only_the_tasks_that_have_moved() {
 }
 
 #[test]
-fn task_of_another_node_is_one_record_unless_the_node_sends_no_readable_summary() {
+fn task_of_another_node_is_one_record_also_without_a_readable_summary() {
     let bench = busy();
     let task = bench.state.tasks_on(&bench.node(0)).next().unwrap().clone();
     let packed = elect(&bench, 1, Session::resume(Assignment::default()));
     assert_eq!(occurrences(&packed, task.id.as_str()), 1);
     for summary in [&b""[..], b"\xc1"] {
-        // A leader of 0.4 also answers like this, whatever the node has.
         let session = Session {
             sender: SessionSender::new(summary),
             ..resume(&bench, 0)
         };
-        let plain = elect(&bench, 1, session);
-        let counts = [task.id.as_str(), "packed", "obsolete"].map(|text| occurrences(&plain, text));
-        assert_eq!(counts, [3, 0, 0]);
+        let whole = elect(&bench, 1, session);
+        let counts = [task.id.as_str(), "packed", "obsolete"].map(|text| occurrences(&whole, text));
+        assert_eq!(counts, [1, 1, 0]);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Fixed addresses.
 
 use super::*;
-use crate::fixture::addresses::fix;
+use crate::testing::fixture::addresses::fix;
 
 #[test]
 fn deployer_chooses_addresses_only_in_its_own_networks() {

@@ -15,7 +15,7 @@ fn create_token(world: &mut Bench, pattern: &str) -> Result<Actor, ControlError>
         expires_at: None,
         last_used: None,
     })));
-    world.write(|tx| control::run(tx, command, &crate::consensus::Group::default()))?;
+    world.write(|tx| control::run(tx, command, &crate::cluster::consensus::Group::default()))?;
     Ok(actor)
 }
 

@@ -1,7 +1,7 @@
 //! Which namespaces a deployer's service can share.
 
 use super::*;
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
 use crate::objects::options::container::PRIVILEGED;
 use crate::objects::options::namespaces::{CGROUP, HOST, IPC, NETWORK, PID, USER, UTS};
 

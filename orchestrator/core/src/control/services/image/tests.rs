@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::*;
+use crate::base::ids::{ServiceId, TaskId};
+use crate::cluster::dispatch::assignment;
 use crate::control::rollback_service;
-use crate::dispatch::assignment;
-use crate::fixture::{Bench, service_spec, with_labels};
-use crate::ids::{ServiceId, TaskId};
 use crate::objects::PullPolicy;
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::{Bench, service_spec, with_labels};
 
 struct Deployed {
     bench: Bench,
@@ -28,12 +28,12 @@ fn resolve(
         platforms: Vec::new(),
     });
     let answer = manifest.ok_or("connection refused".to_owned());
-    TagLookup::of(state, service, spec, false)?.apply(state, service, spec, answer)
+    TagLookup::of(state, service, spec, false)?.apply(service, spec, answer)
 }
 
 impl Deployed {
     fn new(image: &str) -> Self {
-        Self::on(Bench::with_nodes(1).upgraded(), named(image))
+        Self::on(Bench::with_nodes(1), named(image))
     }
 
     fn on(mut bench: Bench, mut spec: ServiceSpec) -> Self {
@@ -141,22 +141,12 @@ fn outage_keeps_only_a_digest_of_the_same_tag() {
 }
 
 #[test]
-fn cluster_with_older_nodes_stores_no_digest_beside_the_name() {
-    let mut web = Deployed::on(Bench::with_nodes(1), named("app:1@d1"));
-    web.update(None, bare_tag);
-    assert_eq!(web.images(), ["app:1@d1", "app:1@d1"]);
-    web.update(Some("d2"), bare_tag);
-    assert_eq!(web.images(), ["app:1", "app:1"]);
-    assert!(web.update(Some("d2"), |_| ()).contains("may have moved"));
-}
-
-#[test]
 fn jobs_follow_their_tag_at_each_update_and_those_of_swarm_cronjob_at_each_run() {
     let add_on = [("swarm.cronjob.schedule", "@daily")];
     for (labels, pinned) in [(&add_on[..0], "app:1@d2"), (&add_on[..], "app:1")] {
         let mut spec = with_labels(named("app:1"), labels);
         spec.mode = ServiceMode::GlobalJob;
-        let mut job = Deployed::on(Bench::with_nodes(1).upgraded(), spec);
+        let mut job = Deployed::on(Bench::with_nodes(1), spec);
         job.update(Some("d2"), |_| ());
         assert_eq!(job.images(), ["app:1", pinned]);
     }
@@ -189,7 +179,7 @@ fn paused_update_accepts_an_old_image_only_once_the_slot_is_down() {
 
 #[test]
 fn first_tasks_and_updates_refresh_a_tag_but_restarts_do_not() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let id = bench.create(named("app:1"));
     assert_eq!(policies(&bench), [PullPolicy::Refresh]);
     bench.simulate_nodes();

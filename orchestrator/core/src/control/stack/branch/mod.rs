@@ -5,17 +5,17 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_stack::Names;
-use orch_stack::branch::{Branch, BranchRequest, DataSource, Egress};
-use orch_stack::request::{Operation, Removal};
+use orch_project::Names;
+use orch_project::branch::{Branch, BranchRequest, DataSource, Egress};
+use orch_project::request::{Operation, Removal};
 
 use super::record::current_stack;
-use crate::control::confinement::{close_egress, drop_routes};
+use crate::control::networking::confinement::{close_egress, drop_routes};
 use crate::control::{Actor, ControlError};
 use crate::objects::token::stack_of;
 use crate::objects::{PlanInput, ServiceSpec, Stack};
 use crate::store::{State, Tx};
-use crate::volume_lifecycle::clones;
+use crate::volumes::volume_lifecycle::clones;
 
 /// What a plan does because its project is a branch.
 #[derive(Debug, Default)]

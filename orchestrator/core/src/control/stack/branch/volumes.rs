@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use orch_common::labels::endpoint::PRIMARY;
-use orch_stack::Names;
-use orch_stack::branch::{BranchRequest, DataSource};
-use orch_stack::labels::{ANONYMOUS, DIRECTORY, SERVICE};
-use orch_stack::record::{OwnedVolume, Record};
+use orch_project::Names;
+use orch_project::branch::{BranchRequest, DataSource};
+use orch_project::labels::{ANONYMOUS, DIRECTORY, SERVICE};
+use orch_project::record::{OwnedVolume, Record};
 
 use crate::control::ControlError;
 use crate::control::stack::record::{PREDICTED_SLOTS, current_stack};
@@ -15,8 +15,8 @@ use crate::objects::service::ServiceMode;
 use crate::objects::token::stack_of;
 use crate::objects::{Labels, ServiceSpec, Stack};
 use crate::store::State;
-use crate::volume_lifecycle::clones::{self, NewVolume};
-use crate::volume_lifecycle::default_repository;
+use crate::volumes::volume_lifecycle::clones::{self, NewVolume};
+use crate::volumes::volume_lifecycle::default_repository;
 
 /// What happens to the volumes of a deployment.
 #[derive(Default)]

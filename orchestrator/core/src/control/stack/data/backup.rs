@@ -2,22 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use orch_stack::data::check_backup_name;
-use orch_stack::graph::Graph;
-use orch_stack::{Names, planner};
+use orch_project::data::check_backup_name;
+use orch_project::graph::Graph;
+use orch_project::{Names, planner};
 use serde::{Deserialize, Serialize};
 
 use super::hold;
 use super::survey::{Coverage, survey};
+use crate::base::ids::PlanId;
+use crate::base::time::Timestamp;
 use crate::control::stack::{advance, current_stack, history, make_way};
 use crate::control::{Actor, Command, ControlError, VolumeCommand};
-use crate::ids::PlanId;
 use crate::objects::backups::{BackupSet, ProjectStamp};
 use crate::objects::project_data::DataInput;
 use crate::objects::{Meta, PlanInput, StackPlan};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
-use crate::volume_lifecycle::{check_backup_target, default_repository, find_repository, project};
+use crate::volumes::volume_lifecycle::{
+    check_backup_target, default_repository, find_repository, project,
+};
 
 /// A request to save all of a project's data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_stack::data::{RestoreSource, SnapshotAddress};
-use orch_stack::labels::is_same_anonymous;
-use orch_stack::record::OwnedVolume;
+use orch_project::data::{RestoreSource, SnapshotAddress};
+use orch_project::labels::is_same_anonymous;
+use orch_project::record::OwnedVolume;
 
 use super::sets::{FoundSet, find_set, is_of_cluster, sets};
 use super::survey::{Coverage, survey};
+use crate::base::time::Timestamp;
 use crate::control::stack::current_stack;
 use crate::control::stack::history::restores_alike;
 use crate::objects::backups::DeploymentStamp;
 use crate::objects::{HistoryEntry, Stack};
-use crate::snapshots::{NoChoice, Relation, VolumeSnapshot};
 use crate::store::State;
-use crate::time::Timestamp;
-use crate::volume_lifecycle::defaults::{self, Contents};
+use crate::volumes::snapshots::{NoChoice, Relation, VolumeSnapshot};
+use crate::volumes::volume_lifecycle::defaults::{self, Contents};
 
 const END_OF_TIME: Timestamp = Timestamp::from_nanos(u64::MAX);
 

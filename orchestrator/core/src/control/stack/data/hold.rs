@@ -1,6 +1,6 @@
 //! Refuses all that would start a project, or change it, while its volumes are being replaced.
 
-use orch_stack::request::Operation;
+use orch_project::request::Operation;
 
 use crate::control::{Command, ControlError};
 use crate::objects::token::stack_of;

@@ -2,28 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use orch_stack::data::{RestoreOrder, RestoreSource, SnapshotAddress};
-use orch_stack::graph::Graph;
-use orch_stack::history::Origin;
-use orch_stack::labels::ONE_OFF;
-use orch_stack::record::OwnedVolume;
-use orch_stack::{Names, planner};
+use orch_project::data::{RestoreOrder, RestoreSource, SnapshotAddress};
+use orch_project::graph::Graph;
+use orch_project::history::Origin;
+use orch_project::labels::ONE_OFF;
+use orch_project::record::OwnedVolume;
+use orch_project::{Names, planner};
 use serde::{Deserialize, Serialize};
 
 use super::hold;
 use super::steps::{recall_copies, set_specs};
+use crate::base::ids::PlanId;
+use crate::base::time::Timestamp;
 use crate::control::stack::history::{self, Monitoring, is_one_shot};
 use crate::control::stack::{advance, current_stack, make_way, rollback};
-use crate::control::volume_lifecycle::check_restore;
+use crate::control::volumes::volume_lifecycle::check_restore;
 use crate::control::{Actor, ControlError};
-use crate::ids::PlanId;
 use crate::objects::operation::RestoreRequest;
 use crate::objects::project_data::{DataInput, LastRestore, RestoreInput};
 use crate::objects::stack::PlannedService;
 use crate::objects::{Meta, PlanInput, ServiceSpec, Stack, StackPlan};
 use crate::store::{Entropy, State, Tx};
-use crate::time::Timestamp;
-use crate::volume_lifecycle::project;
+use crate::volumes::volume_lifecycle::project;
 
 /// A request to replace a project's data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

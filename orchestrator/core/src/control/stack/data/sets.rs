@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::ids::NodeId;
+use crate::base::time::Timestamp;
 use crate::control::stack::current_stack;
-use crate::ids::NodeId;
 use crate::objects::backups::{BackupSet, DeploymentStamp};
-use crate::snapshots::{Relation, VolumeSnapshot};
 use crate::store::State;
-use crate::time::Timestamp;
-use crate::volume_lifecycle::defaults::{Contents, viewpoint};
-use crate::volume_lifecycle::named_repositories;
+use crate::volumes::snapshots::{Relation, VolumeSnapshot};
+use crate::volumes::volume_lifecycle::defaults::{Contents, viewpoint};
+use crate::volumes::volume_lifecycle::named_repositories;
 
 /// The characters of a backup's ID that users see.
 const SHORT_ID_LEN: usize = 12;

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_stack::Names;
-use orch_stack::history::{Change, Origin};
-use orch_stack::plan::{Action, Effect, Step, StepState};
-use orch_stack::readiness::Failure;
+use orch_project::Names;
+use orch_project::history::{Change, Origin};
+use orch_project::plan::{Action, Effect, Step, StepState};
+use orch_project::readiness::Failure;
 
 use super::backup::authorize;
+use crate::base::ids::CopyId;
 use crate::control::stack::{changes, current_stack, history, restored};
-use crate::control::volume_lifecycle::switch_copy;
+use crate::control::volumes::volume_lifecycle::switch_copy;
 use crate::control::{Actor, update_service};
-use crate::ids::CopyId;
 use crate::objects::backups::ProjectStamp;
 use crate::objects::project_data::{
     DataInput, LastRestore, ReplacedCopy, ReplacedDeployment, RestoreInput,
@@ -19,8 +19,8 @@ use crate::objects::project_data::{
 use crate::objects::stack::PlannedService;
 use crate::objects::{Operation, PlanInput, Service, StackPlan};
 use crate::store::{State, Tx};
-use crate::volume_binding::describe_operation;
-use crate::volume_lifecycle::{self, project};
+use crate::volumes::volume_binding::describe_operation;
+use crate::volumes::volume_lifecycle::{self, project};
 
 /// Whether a step is done, or why it has failed.
 type Progress = Result<bool, String>;

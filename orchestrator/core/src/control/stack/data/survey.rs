@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use orch_stack::labels::{NO_BACKUP, ONE_OFF};
-use orch_stack::record::OwnedVolume;
+use orch_project::labels::{NO_BACKUP, ONE_OFF};
+use orch_project::record::OwnedVolume;
 
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::files::FilesMode;
@@ -12,7 +12,7 @@ use crate::objects::token::stack_of;
 use crate::objects::volume::CopyStatus;
 use crate::objects::{Service, Stack};
 use crate::store::State;
-use crate::volume_lifecycle::{default_repository, obstacle};
+use crate::volumes::volume_lifecycle::{default_repository, obstacle};
 
 const EXTERNAL: &str = "it is external, so \"orchctl volume\" backs it up and restores it";
 

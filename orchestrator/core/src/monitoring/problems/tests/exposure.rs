@@ -32,7 +32,7 @@ fn change_node(bench: &mut Bench, index: usize, change: impl FnOnce(&mut Node)) 
 
 #[test]
 fn plain_networks_on_public_addresses_are_a_problem_until_accepted_or_encrypted() {
-    let mut bench = Bench::with_nodes(2).upgraded();
+    let mut bench = Bench::with_nodes(2);
     set_default(&mut bench, None);
     assert_eq!(kinds(&bench), [Kind::PlainNetworks]);
     set_default(&mut bench, Some(false));

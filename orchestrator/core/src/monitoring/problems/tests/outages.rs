@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use orch_stack::graph::{Condition, Dependency};
-use orch_stack::history::{Origin, Outcome};
+use orch_project::graph::{Condition, Dependency};
+use orch_project::history::{Origin, Outcome};
 
 use super::*;
 use crate::control::stack::current_stack;
@@ -16,7 +16,7 @@ use crate::usage::Refusal;
 const ROUTE: (&str, &str) = ("orch.http.80.hosts", "a.test");
 
 fn running(spec: ServiceSpec) -> (Bench, ServiceId) {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let id = bench.create(spec);
     bench.settle();
     (bench, id)

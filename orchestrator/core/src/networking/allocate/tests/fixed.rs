@@ -7,18 +7,18 @@ use orch_common::labels::node::DRAIN_ORDER;
 use orch_common::labels::sleep::AFTER;
 
 use super::*;
-use crate::agent::{Container, ContainerState, Health, ended_early};
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::{self, Finding};
 use crate::control::Command;
-use crate::dispatch::{self, Finding};
-use crate::fixture::addresses::fix;
-use crate::fixture::{network_spec, with_labels};
-use crate::lease::{Fence, Renewal};
-use crate::network::{self, Frontend, Pool, Vni};
+use crate::networking::network::{self, Frontend, Pool, Vni};
 use crate::objects::SleepPhase;
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder};
-use crate::task_state::DesiredState;
+use crate::tasks::agent::{Container, ContainerState, Health, ended_early};
+use crate::tasks::task_state::DesiredState;
+use crate::testing::fixture::addresses::fix;
+use crate::testing::fixture::{network_spec, with_labels};
+use crate::volumes::lease::{Fence, Renewal};
 
 const FIXED: &str = "172.30.0.2";
 
@@ -39,7 +39,7 @@ impl Scene {
     }
 
     fn with(labels: &[(&str, &str)]) -> Self {
-        let mut bench = Bench::with_nodes(3).upgraded();
+        let mut bench = Bench::with_nodes(3);
         let network = bench.network("lan", Some("172.30.0.0/24"));
         let mut spec = on_network(with_labels(service_spec("dns", 1), labels), &network);
         fix(&mut spec.task, FIXED);
@@ -134,7 +134,7 @@ fn task_has_the_fixed_address_and_the_name_of_its_service_leads_straight_to_it()
 
 #[test]
 fn only_the_chosen_family_is_fixed() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let spec = dual_stack_spec("lan", &["172.30.0.0/24", "fd00:30::/64"]);
     let network = bench.write(|tx| control::create_network(tx, spec)).unwrap();
     let mut spec = on_network(service_spec("dns", 1), &network);
@@ -365,7 +365,7 @@ fn service_that_would_run_two_tasks_cannot_have_an_address() {
 
 #[test]
 fn auxiliary_addresses_are_never_given_and_reserved_ones_last() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let mut spec = network_spec("lan", Some("172.30.0.0/29"));
     spec.ipam[0]
         .auxiliary

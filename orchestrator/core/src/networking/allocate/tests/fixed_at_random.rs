@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::fixture::addresses::fix;
-use crate::happenings::{self, Happening};
-use crate::network::{CommonNetwork, common};
-use crate::reconcile::Reconciler;
+use crate::cluster::reconcile::Reconciler;
+use crate::networking::network::{CommonNetwork, common};
 use crate::store::State;
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
+use crate::testing::fixture::addresses::fix;
+use crate::testing::happenings::{self, Happening};
 
 const SERVICES: [&str; 3] = ["a", "b", "c"];
 
@@ -72,7 +72,7 @@ fn obey(bench: &mut Bench, index: usize) {
     if let Some(task) = due.get(index % due.len().max(1)) {
         let mut status = task.status.clone();
         status.state = target(task);
-        let report = crate::dispatch::TaskReport {
+        let report = crate::cluster::dispatch::TaskReport {
             id: task.id.clone(),
             status,
         };

@@ -1,14 +1,14 @@
 //! Tests of tunnel identifiers and address ranges.
 
 use super::*;
-use crate::allocate::free_vni;
 use crate::control::ControlError;
-use crate::fixture::network_spec;
-use crate::network::Vni;
+use crate::networking::allocate::free_vni;
+use crate::networking::network::Vni;
 use crate::objects::Node;
 use crate::objects::network::INGRESS;
 use crate::objects::node::NodeState;
 use crate::store::Tx;
+use crate::testing::fixture::network_spec;
 
 #[test]
 fn tunnel_identifiers_count_up_from_4096_and_are_not_reused() {

@@ -13,17 +13,17 @@ use super::certificates::Upkeep;
 use super::proxy::ProxyConfig;
 use super::renewal::{self, Action, Job, Progress, Setback};
 use super::{status, traefik};
-use crate::consensus::Group;
+use crate::base::time::Timestamp;
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::{Publication, assignment};
 use crate::control::{self, Actor, Command, HttpCommand};
-use crate::dispatch::{Publication, assignment};
-use crate::fixture::{Bench, network_spec, on_network, service_spec, with_labels};
 use crate::objects::http::certificate::{Issuer, KeyPair, Leaf, Order};
 use crate::objects::http::middleware::Middleware;
 use crate::objects::http::settings::AcmeSettings;
 use crate::objects::options::http::PROXY;
 use crate::objects::token::{Role, STACK};
 use crate::objects::{Content, ServiceSpec};
-use crate::time::Timestamp;
+use crate::testing::fixture::{Bench, network_spec, on_network, service_spec, with_labels};
 
 const HOSTS: &str = "orch.http.80.hosts";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -66,7 +66,7 @@ fn enable(directory: &str) -> Command {
 impl Scene {
     fn new() -> Self {
         let mut scene = Self {
-            bench: Bench::with_nodes(2).upgraded(),
+            bench: Bench::with_nodes(2),
             publication: Publication::default(),
         };
         scene.run(enable("staging")).unwrap();
@@ -134,7 +134,7 @@ impl Scene {
     fn file(&self) -> String {
         let (config, network) = (
             ProxyConfig::of(&self.bench.state),
-            crate::network::common(&self.bench.state),
+            crate::networking::network::common(&self.bench.state),
         );
         let gateway = config.gateway.unwrap();
         traefik::render(

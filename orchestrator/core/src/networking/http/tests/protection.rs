@@ -1,8 +1,8 @@
 //! What the proxy knows about its clients, which paths are protected, and new keys.
 
 use super::*;
-use crate::http::routes;
-use crate::network::{self, Frontend};
+use crate::networking::http::routes;
+use crate::networking::network::{self, Frontend};
 use crate::objects::NetworkSpec;
 use crate::objects::http::settings::{AccountBinding, AcmeAccount};
 use crate::objects::service::{PortConfig, PublishMode};
@@ -10,7 +10,7 @@ use crate::objects::service::{PortConfig, PublishMode};
 /// A proxy as 0.5.0 sets it up.
 fn with_ipv4_only_proxy() -> Scene {
     let mut scene = Scene {
-        bench: Bench::with_nodes(2).upgraded(),
+        bench: Bench::with_nodes(2),
         publication: Publication::default(),
     };
     let old = NetworkSpec {

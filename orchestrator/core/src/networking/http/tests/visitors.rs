@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::http::names::{self, Found};
-use crate::http::traffic::{Counters, Counts, History};
-use crate::problems::Clients;
+use crate::monitoring::problems::Clients;
+use crate::networking::http::names::{self, Found};
+use crate::networking::http::traffic::{Counters, Counts, History};
 use crate::usage::{NodeSample, PERIOD, Report, Reports};
 
 fn counts(requests: u64, errors: u64) -> Counts {

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use super::{PLACED, View, drain_time};
+use crate::cluster::outage;
 use crate::objects::Task;
-use crate::outage;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 impl View<'_> {
     /// A task stays reachable until it has ended, also while it is being stopped.

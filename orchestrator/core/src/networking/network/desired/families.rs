@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::View;
-use crate::ids::NetworkId;
-use crate::network::{Family, Vni};
+use crate::base::ids::NetworkId;
+use crate::networking::network::{Family, Vni};
 use crate::objects::{Network, Service, Task};
 use crate::store::State;
 

@@ -13,15 +13,15 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::{PLACED, View, common, endpoints, hosts, names, policies, projects, sleep};
-use crate::difference::{Differ as _, Listed as _};
-use crate::ids::ServiceId;
-use crate::network::policy::{Owner, name_in_rules};
-use crate::network::{DesiredNetwork, Frontend, NetworkDifference, Vni, reverse_name};
+use crate::base::difference::{Differ as _, Listed as _};
+use crate::base::ids::ServiceId;
+use crate::base::scope::Unit;
+use crate::networking::network::policy::{Owner, name_in_rules};
+use crate::networking::network::{DesiredNetwork, Frontend, NetworkDifference, Vni, reverse_name};
 use crate::objects::task::TaskOwner;
 use crate::objects::{Labels, Network, Service, Task};
-use crate::scope::Unit;
 use crate::store::{Changed, State};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 /// Identifies entries that depend on the same objects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,9 +66,7 @@ impl CommonNetwork {
 
     /// Continues from the state `before` to `state`. Returns the difference, if there is one.
     pub fn follow(&mut self, before: &State, state: &State) -> Option<NetworkDifference> {
-        let is_new = before.cluster().is_none()
-            || before.level() != state.level()
-            || before.proxy_gateway() != state.proxy_gateway();
+        let is_new = before.cluster().is_none() || before.proxy_gateway() != state.proxy_gateway();
         let next = if is_new || has_other_networks(before, state) {
             let services = state.services().map(|s| Unit::Service(s.id.clone()));
             let units: BTreeSet<Unit> =

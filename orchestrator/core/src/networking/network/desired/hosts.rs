@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::network::{DesiredNetwork, EncryptingHost, Floating};
+use crate::cluster::outage::is_short;
+use crate::networking::network::{DesiredNetwork, EncryptingHost, Floating};
 use crate::objects::Node;
 use crate::objects::node::NodeState;
-use crate::outage::is_short;
 use crate::store::State;
 
 /// Replaces everything in `out` that is about hosts.

@@ -9,12 +9,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{View, is_on_living_node};
-use crate::ids::NetworkId;
-use crate::network::{Frontend, Vni, reverse_name};
+use crate::base::ids::NetworkId;
+use crate::networking::network::{Frontend, Vni, reverse_name};
 use crate::objects::service::EndpointMode;
 use crate::objects::task::{SlotId, TaskOwner};
 use crate::objects::{Service, ServiceSpec, Task};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 use crate::validate::is_dns_name;
 
 /// Digits of a container's id that Docker shows.

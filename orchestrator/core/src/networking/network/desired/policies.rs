@@ -6,8 +6,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::View;
-use crate::network::policy::{Identity, Owner, Peer, Policy, Ports, Rule, name_in_rules, resolve};
-use crate::network::{DesiredNetwork, Frontend, Protocol};
+use crate::networking::network::policy::{
+    Identity, Owner, Peer, Policy, Ports, Rule, name_in_rules, resolve,
+};
+use crate::networking::network::{DesiredNetwork, Frontend, Protocol};
 use crate::objects::task::TaskOwner;
 use crate::objects::token::stack_of;
 use crate::objects::{Labels, Network, Task};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::network::{Backend, Canary, Family, Pool, Vni};
-use crate::objects::{EndpointOptions, Level, Service, SleepPhase, Task};
+use crate::networking::network::{Backend, Canary, Family, Pool, Vni};
+use crate::objects::{EndpointOptions, Service, Task};
 use crate::store::State;
 
 /// Number of tasks that take the clients of a retired address.
@@ -19,11 +19,6 @@ pub(super) fn pool(
     serving: &[&Arc<Task>],
     backend: impl Fn(&Task) -> Option<Backend>,
 ) -> Pool {
-    // The clients of a waking service can wait for a healthy task. From level 6, the nodes decide
-    // for how long, by `SleepGate::unhealthy`.
-    let phase = state.sleep_phase(service);
-    let has_fallbacks = phase != SleepPhase::Waking || state.level() >= Level::SIXTH;
-    let backend = |task: &Task| backend(task).filter(|_| has_fallbacks || task.is_serving());
     let canary = service.spec.options().canary_percent.map(|percent| {
         let canaries = serving.iter().filter(|task| task.is_canary);
         let backends = canaries.filter_map(|task| backend(task)).collect();
@@ -38,7 +33,7 @@ pub(super) fn pool(
         balance: options.balance,
         canary: canary.filter(|canary| !canary.backends.is_empty()),
         direct_return: options.direct_return,
-        holds: phase.holds() || (has_just_woken && !serving.is_empty()),
+        holds: state.sleep_phase(service).holds() || (has_just_woken && !serving.is_empty()),
         ..Pool::default()
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{PLACED, View};
+use crate::networking::primary;
 use crate::objects::{Service, Task};
-use crate::primary;
 
 impl<'a> View<'a> {
     /// The tasks that get a service's clients: its primary if it has a check for one, and otherwise

@@ -4,25 +4,19 @@
 
 use std::collections::BTreeSet;
 
-use orch_stack::labels::PROJECT;
+use orch_project::labels::PROJECT;
 
 use super::{View, serving_tasks};
-use crate::network::{DesiredNetwork, Names};
+use crate::base::scope::Unit;
+use crate::networking::network::{DesiredNetwork, Names};
 use crate::objects::task::TaskOwner;
 use crate::objects::token::stack_of;
-use crate::objects::{Level, PlanInput, ServiceSpec, Task};
-use crate::scope::Unit;
+use crate::objects::{PlanInput, ServiceSpec, Task};
 use crate::store::State;
-
-/// Older nodes ignore the entries, and a task must get the same response on every node.
-const LEVEL: Level = Level::SIXTH;
 
 impl View<'_> {
     /// A task has its project as soon as it has an address, and so before its first query.
     pub(super) fn add_task_projects(&mut self) {
-        if self.state.level() < LEVEL {
-            return;
-        }
         // A wanted task comes last, because it takes an address from one that was given up.
         let mut tasks = Vec::from_iter(self.tasks.iter().filter(|task| task.holds_addresses()));
         tasks.sort_by_key(|task| task.is_wanted());
@@ -56,7 +50,7 @@ fn specs(input: &PlanInput) -> impl Iterator<Item = &ServiceSpec> {
 /// Sets or removes the names of a project.
 pub(super) fn set(out: &mut DesiredNetwork, state: &State, project: &str) {
     let names = names(state, project);
-    if names.is_empty() || state.level() < LEVEL {
+    if names.is_empty() {
         out.project_names.remove(project);
     } else if out.project_names.get(project) != Some(&names) {
         out.project_names.insert(project.to_owned(), names);

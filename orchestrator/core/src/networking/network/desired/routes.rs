@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::View;
 use super::pools::pool;
-use crate::network::{Backend, Frontend, Pool};
+use crate::networking::network::{Backend, Frontend, Pool};
 use crate::objects::options::endpoint::DRAIN;
 use crate::objects::{Service, Task};
 use crate::store::State;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{PLACED, View, serving_tasks};
-use crate::network::{DesiredNetwork, SleepGate, SleepPhase};
-use crate::scope::Unit;
-use crate::sleep_graph::awaited_tasks;
+use crate::base::scope::Unit;
+use crate::networking::network::{DesiredNetwork, SleepGate, SleepPhase};
+use crate::projects::sleep_graph::awaited_tasks;
 use crate::store::State;
 
 /// Sets or removes the entry of a group.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::*;
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
 use crate::control::{BanCommand, Command, ControlError};
-use crate::network::{CommonNetwork, Until, common};
+use crate::networking::network::{CommonNetwork, Until, common};
 use crate::objects::ban::MANUAL;
 use crate::objects::node::NodeState;
 use crate::store::State;
@@ -41,7 +41,7 @@ fn lift(bench: &mut Bench, owner: &str) -> Option<Until> {
 
 #[test]
 fn owner_lifts_only_its_own_ban_and_the_longest_other_one_remains() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let start = bench.now;
     let after = |seconds| Some(Until::Time(start + Duration::from_secs(seconds)));
     add(&mut bench, None, 100).unwrap();
@@ -56,7 +56,7 @@ fn owner_lifts_only_its_own_ban_and_the_longest_other_one_remains() {
 
 #[test]
 fn only_unexpired_owners_count_and_a_removal_ends_all_bans() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     for jail in 0..64 {
         add(&mut bench, Some(&jail.to_string()), 10).unwrap();
     }

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::control::Switch;
-use crate::fixture::dual_stack_spec;
-use crate::fixture::encryption::tested;
-use crate::network::EncryptingHost;
+use crate::networking::network::EncryptingHost;
 use crate::objects::encryption::Encryption;
+use crate::testing::fixture::dual_stack_spec;
+use crate::testing::fixture::encryption::tested;
 
 /// The backends that the port of [`publish`] has if it leads to the tasks' addresses of this family
 /// in this network.

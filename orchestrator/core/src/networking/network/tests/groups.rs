@@ -1,10 +1,10 @@
 //! Tests of locality and of the canary's share.
 
 use super::*;
-use crate::fixture::with_labels;
-use crate::network::GroupKind::{self, Near, Other};
-use crate::network::{Canary, CommonNetwork, Pool, common};
+use crate::networking::network::GroupKind::{self, Near, Other};
+use crate::networking::network::{Canary, CommonNetwork, Pool, common};
 use crate::store::State;
+use crate::testing::fixture::with_labels;
 
 /// Four nodes with one task each.
 fn preferring(value: &str) -> (Bench, ServiceId, Pool) {

@@ -1,11 +1,11 @@
 //! Tests of names.
 
 use super::*;
-use crate::fixture::dual_stack_spec;
-use crate::network::names::Known;
-use crate::network::reverse_name;
+use crate::networking::network::names::Known;
+use crate::networking::network::reverse_name;
 use crate::objects::TaskSpec;
 use crate::objects::task::{ContainerStatus, INTERFACE_SYSCTLS};
+use crate::testing::fixture::dual_stack_spec;
 
 #[test]
 fn reverse_lookups_of_cluster_addresses_are_answered_and_not_forwarded() {

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::*;
-use crate::consensus::Group;
+use crate::cluster::consensus::Group;
 use crate::control::{BanCommand, Command};
-use crate::fixture::with_labels;
-use crate::network::policy::{Domain, Finding, ONE_OFF, Peer, Server, Traffic};
-use crate::network::suggest::{Observation, Observations, Query, suggest};
-use crate::network::{CommonNetwork, common, identity_of};
+use crate::networking::network::policy::{Domain, Finding, ONE_OFF, Peer, Server, Traffic};
+use crate::networking::network::suggest::{Observation, Observations, Query, suggest};
+use crate::networking::network::{CommonNetwork, common, identity_of};
 use crate::objects::options::policy::FROM;
 use crate::objects::token::STACK;
 use crate::store::State;
+use crate::testing::fixture::with_labels;
 
 /// Checks after each change that following it gives the same as computing everything.
 struct Scene {
@@ -22,7 +22,7 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let mut bench = Bench::with_nodes(2).upgraded();
+        let mut bench = Bench::with_nodes(2);
         let network = bench.network("shared", None);
         Self {
             bench,

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::dispatch::TaskReport;
-use crate::fixture::with_labels;
-use crate::network::{CommonNetwork, common};
+use crate::cluster::dispatch::TaskReport;
+use crate::monitoring::problems::{self, Kind};
+use crate::networking::network::{CommonNetwork, common};
 use crate::objects::Check;
 use crate::objects::options::primary::{PRIMARY, PrimaryAnswer};
 use crate::objects::service::{ServiceMode, UpdateConfig};
 use crate::objects::task::TaskStatus;
-use crate::problems::{self, Kind};
 use crate::store::State;
+use crate::testing::fixture::with_labels;
 
 /// Three tasks, each on the node with its index.
 struct Scene {
@@ -28,7 +28,7 @@ fn spec() -> ServiceSpec {
 
 impl Scene {
     fn new(mode: EndpointMode) -> Self {
-        let mut bench = Bench::with_nodes(3).upgraded();
+        let mut bench = Bench::with_nodes(3);
         let network = bench.network("data", None);
         let mut spec = on_network(spec(), &network);
         spec.endpoint.mode = mode;

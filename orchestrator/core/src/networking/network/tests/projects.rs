@@ -1,13 +1,13 @@
 //! The names that the tasks of a Compose project see.
 
-use orch_stack::labels::PROJECT;
+use orch_project::labels::PROJECT;
 
 use super::*;
-use crate::fixture::{dual_stack_spec, with_labels};
-use crate::network::{CommonNetwork, common};
+use crate::networking::network::{CommonNetwork, common};
 use crate::objects::options::policy::ONLY;
 use crate::objects::token::STACK;
 use crate::store::State;
+use crate::testing::fixture::{dual_stack_spec, with_labels};
 
 struct Scene {
     bench: Bench,
@@ -91,7 +91,7 @@ fn of_project(name: &str, networks: &[&NetworkId]) -> ServiceSpec {
 
 #[test]
 fn own_service_wins_on_a_network_that_branches_share() {
-    let mut scene = Scene::new(Bench::with_nodes(2).upgraded());
+    let mut scene = Scene::new(Bench::with_nodes(2));
     let shared = scene.shared.clone();
     let web = scene.deploy(of_project("a_web", &[&shared]));
     let [api, _] = ["a_api", "b_api"].map(|name| scene.deploy(of_project(name, &[&shared])));
@@ -110,7 +110,7 @@ fn own_service_wins_on_a_network_that_branches_share() {
 
 #[test]
 fn own_service_wins_on_a_later_network_and_other_names_stay_visible() {
-    let mut scene = Scene::new(Bench::with_nodes(2).upgraded());
+    let mut scene = Scene::new(Bench::with_nodes(2));
     let (shared, own) = (scene.shared.clone(), scene.bench.network("shop", None));
     let web = scene.deploy(of_project("shop_web", &[&own, &shared]));
     let api = scene.deploy(of_project("shop_api", &[&own]));
@@ -129,7 +129,7 @@ fn own_service_wins_on_a_later_network_and_other_names_stay_visible() {
 
 #[test]
 fn own_service_has_its_short_name_without_the_alias() {
-    let mut scene = Scene::new(Bench::with_nodes(1).upgraded());
+    let mut scene = Scene::new(Bench::with_nodes(1));
     let shared = scene.shared.clone();
     let web = scene.deploy(of_project("a_web", &[&shared]));
     let mut spec = of_project("a_api", &[&shared]);
@@ -140,8 +140,8 @@ fn own_service_has_its_short_name_without_the_alias() {
 
 #[test]
 fn policy_chooses_among_the_networks_of_the_own_service() {
-    let mut scene = Scene::new(Bench::with_nodes(1).upgraded());
-    let mut closed = crate::fixture::network_spec("closed", None);
+    let mut scene = Scene::new(Bench::with_nodes(1));
+    let mut closed = crate::testing::fixture::network_spec("closed", None);
     closed.labels.insert(ONLY.to_owned(), "none".to_owned());
     let closed = scene.bench.write(|tx| control::create_network(tx, closed));
     let (closed, shared) = (closed.unwrap(), scene.shared.clone());
@@ -151,16 +151,11 @@ fn policy_chooses_among_the_networks_of_the_own_service() {
 }
 
 #[test]
-fn stacks_and_older_clusters_see_all_services_with_a_name() {
-    type NewSpec = fn(&str, &[&NetworkId]) -> ServiceSpec;
-    let upgraded = Bench::with_nodes(1).upgraded();
-    let kinds: [(_, NewSpec); 2] = [(upgraded, of_stack), (Bench::with_nodes(1), of_project)];
-    for (bench, spec) in kinds {
-        let mut scene = Scene::new(bench);
-        let shared = scene.shared.clone();
-        let [web, one, other] =
-            ["a_web", "a_api", "b_api"].map(|name| scene.deploy(spec(name, &[&shared])));
-        let both = &scene.vips(&one, &shared) | &scene.vips(&other, &shared);
-        assert_eq!(scene.resolve(&web, "api"), both);
-    }
+fn stacks_see_all_services_with_a_name() {
+    let mut scene = Scene::new(Bench::with_nodes(1));
+    let shared = scene.shared.clone();
+    let [web, one, other] =
+        ["a_web", "a_api", "b_api"].map(|name| scene.deploy(of_stack(name, &[&shared])));
+    let both = &scene.vips(&one, &shared) | &scene.vips(&other, &shared);
+    assert_eq!(scene.resolve(&web, "api"), both);
 }

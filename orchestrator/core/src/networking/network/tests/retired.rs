@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::fixture::with_labels;
+use crate::testing::fixture::with_labels;
 
 const TRAEFIK: (&str, &str) = ("traefik.http.routers.web.rule", "Host(`example.org`)");
 const RETIRED: &str = "orch.endpoint.retired";

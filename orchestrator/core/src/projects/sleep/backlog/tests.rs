@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use super::*;
-use crate::ids::NetworkId;
-use crate::network::{Backend, OverlayNetwork, Subnet};
+use crate::base::ids::NetworkId;
+use crate::networking::network::{Backend, OverlayNetwork, Subnet};
 use crate::objects::encryption::Encryption;
-use crate::sleep::{Visit, outside_activity};
+use crate::projects::sleep::{Visit, outside_activity};
 
 const VNI: Vni = Vni(4096);
 /// Tasks: two of the group, one of another stack, and one that is gone.

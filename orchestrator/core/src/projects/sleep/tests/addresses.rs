@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::control::{AttachRequest, ControlError};
-use crate::fixture::network_spec;
-use crate::network::Family;
+use crate::networking::network::Family;
+use crate::testing::fixture::network_spec;
 
 #[test]
 fn sleeping_stacks_get_their_addresses_back_whoever_else_asks() {

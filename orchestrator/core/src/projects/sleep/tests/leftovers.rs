@@ -1,7 +1,7 @@
 //! What a sleeping stack has on its node.
 
 use super::*;
-use crate::plan::{Plan, foresee};
+use crate::cluster::plan::{Plan, foresee};
 
 #[test]
 fn sleeping_replica_keeps_one_task_however_often_it_has_woken() {
@@ -25,7 +25,7 @@ fn plan_of_a_drain_has_the_volumes_of_sleeping_stacks() {
     let db = with_labels(spec("shop_db", ""), &[("orch.volumes", "move")]);
     let db = scene.deploy(with_volume(db, "data"));
     scene.wait(3);
-    scene.bench.change(crate::plan::simulate_copies);
+    scene.bench.change(crate::cluster::plan::simulate_copies);
     let node = scene.bench.serving(&db).node.unwrap();
     scene.wait(90);
     let forecast = foresee(

@@ -1,6 +1,6 @@
 //! Projects wake as `up` would start them, also with failed services and updates.
 
-use orch_stack::graph::{Condition, Dependency};
+use orch_project::graph::{Condition, Dependency};
 
 use super::*;
 use crate::objects::task::ContainerStatus;
@@ -148,7 +148,7 @@ fn conditions_hold_through_a_job_and_the_gate_knows_who_is_awaited() {
     assert_eq!(started(&scene), [false, false]);
     scene.report_check(&db, Check::Starting);
     assert_eq!(started(&scene), [true, false]);
-    let awaited = &crate::network::common(&scene.bench.state).sleep["shop"].awaited;
+    let awaited = &crate::networking::network::common(&scene.bench.state).sleep["shop"].awaited;
     assert!(!awaited["shop_web"].is_empty() && awaited["shop_db"].is_empty());
     scene.report(&db, TaskState::Failed);
     assert_eq!(started(&scene), [true, false]);

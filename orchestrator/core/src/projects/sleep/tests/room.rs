@@ -1,16 +1,16 @@
 //! Deployments on a full node, and stacks that compete for it.
 
-use orch_stack::branch::{Branch, DataSource, Egress};
-use orch_stack::readiness::{Baseline, Goal, Readiness, Wait, WaitKind, judge};
-use orch_stack::request::{Deployment, Operation, Request};
+use orch_project::branch::{Branch, DataSource, Egress};
+use orch_project::readiness::{Baseline, Goal, Readiness, Wait, WaitKind, judge};
+use orch_project::request::{Deployment, Operation, Request};
 
 use super::*;
 use crate::control::stack::{StackCommand, Submission, current_stack};
-use crate::monitor::Monitor;
 use crate::objects::stack::PlannedService;
 use crate::objects::token::Role;
-use crate::orchestrate::service_view;
 use crate::store::usage::{Fill, NodeSample, TaskSample};
+use crate::tasks::monitor::Monitor;
+use crate::tasks::orchestrate::service_view;
 
 impl Scene {
     /// The stacks `a` and `b` fill the only node, and `a` has been idle for longer.
@@ -290,12 +290,12 @@ fn branch_that_can_never_fit_evicts_nobody_and_takes_the_fix_for_its_leak() {
         stack: "b".to_owned(),
         request: Request {
             operation: Operation::Deploy(deployment),
-            dependencies: orch_stack::graph::Graph::default(),
+            dependencies: orch_project::graph::Graph::default(),
         },
         services: [("b_web".to_owned(), planned)].into(),
         actor: control::Actor::with_role(Role::Admin),
         outages: BTreeMap::new(),
-        origin: orch_stack::history::Origin::default(),
+        origin: orch_project::history::Origin::default(),
     }))));
     scene.wait(5);
     assert_eq!(scene.bench.serving(&id).spec.container.image, "fixed");

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::*;
-use crate::fixture::addresses::fix;
 use crate::objects::ServiceSpec;
+use crate::testing::fixture::addresses::fix;
 
 /// The address with this host number in the project's network.
 fn host(world: &World, number: u8) -> String {

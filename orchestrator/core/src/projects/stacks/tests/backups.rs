@@ -1,17 +1,17 @@
 //! `compose backup`, and what a restore then chooses.
 
-use orch_stack::labels::NO_BACKUP;
+use orch_project::labels::NO_BACKUP;
 
 use super::data_world::{Shop, TO};
 use super::*;
+use crate::base::ids::CopyId;
 use crate::control::VolumeCommand;
 use crate::control::stack::data::{Moment, sets};
-use crate::fixture::faults::with_mount;
-use crate::ids::CopyId;
 use crate::objects::mount::MountSource;
 use crate::objects::operation::Work;
 use crate::objects::options::volumes::Consistency;
-use crate::snapshots::{Retention, Rules};
+use crate::testing::fixture::faults::with_mount;
+use crate::volumes::snapshots::{Retention, Rules};
 
 fn named(name: &str) -> Moment {
     Moment::Named(name.to_owned())
@@ -151,16 +151,6 @@ fn retention_spares_a_named_backup_and_its_removal_spares_the_last_one() {
     let record = state.volume_by_name("shop_db.a").unwrap();
     let expired = retention.expired(&contents.catalog, all[0].writer().unwrap(), record);
     assert_eq!(expired, [&all[1]]);
-
-    // orchd 0.5.0 reads only the tag, and keeps the last snapshot of each timeline.
-    let tagged = |index: usize| {
-        let mut listed = shop.repository.iter();
-        listed
-            .find(|own| own.id == all[index].id)
-            .unwrap()
-            .value("timeline")
-    };
-    assert!(tagged(0) != tagged(1) && tagged(1) == tagged(2));
     let timeline = |index: usize| &all[index].timeline.as_ref().unwrap().id;
     assert_eq!(timeline(0), timeline(1));
 }

@@ -1,14 +1,14 @@
 //! The project `shop` as a branch of `staging`.
 
-use orch_stack::branch::{BranchRequest, Egress};
-use orch_stack::labels::{NAMESPACE, PROJECT};
+use orch_project::branch::{BranchRequest, Egress};
+use orch_project::labels::{NAMESPACE, PROJECT};
 
 use super::*;
+use crate::cluster::plan::simulate_copies;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::operation::OperationKind;
 use crate::objects::options::policy::TO;
 use crate::objects::{Content, FileSpec, Labels, ServiceSpec};
-use crate::plan::simulate_copies;
 
 const HOSTS: &str = "orch.http.80.hosts";
 

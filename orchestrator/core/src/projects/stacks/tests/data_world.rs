@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use orch_stack::data::{RestoreOrder, RestoreSource};
+use orch_project::data::{RestoreOrder, RestoreSource};
 
 use super::history::pass_monitoring;
 use super::*;
+use crate::base::ids::CopyId;
 use crate::control::stack::data::{Choice, Moment, ProjectBackup, ProjectRestore, choose};
 use crate::control::stack::{StackCommand, current_stack};
-use crate::ids::CopyId;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume};
 use crate::objects::operation::{CopyEvent, OperationEvent, Phase, Progress, VolumeReport, Work};
 use crate::objects::{Content, FileSpec, HostVolumes, Labels, Operation, ServiceSpec};
-use crate::snapshots::{Catalog, Listed, Upload, host};
-use crate::volume_lifecycle::defaults::Contents;
-use crate::volume_lifecycle::{self, read_repository};
+use crate::volumes::snapshots::{Catalog, Listed, Upload, host};
+use crate::volumes::volume_lifecycle::defaults::Contents;
+use crate::volumes::volume_lifecycle::{self, read_repository};
 
 pub(super) const TO: (&str, &str) = ("orch.volumes.backup.to", "offsite");
 

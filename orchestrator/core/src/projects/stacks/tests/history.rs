@@ -1,16 +1,16 @@
 //! The history of deployments, and rollbacks.
 
-use orch_stack::history::{Change, Outcome};
-use orch_stack::labels::NAMESPACE;
+use orch_project::history::{Change, Outcome};
+use orch_project::labels::NAMESPACE;
 
 use super::*;
 use crate::control::stack::Rollback;
-use crate::network::Protocol;
+use crate::networking::network::Protocol;
 use crate::objects::options::update::PROGRESS_DEADLINE;
 use crate::objects::service::{PortConfig, PublishMode, UpdateOrder};
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::{Content, FileMount, FileSpec, Labels, ServiceSpec};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 fn web(world: &World, image: &str) -> ServiceSpec {
     let mut spec = world.spec("web", 1);
@@ -264,7 +264,8 @@ fn rollback_restores_configs_but_not_secrets() {
                 },
                 None => Command::CreateFile { kind, spec },
             };
-            let file = crate::ids::FileId::parse(&world.run(command).unwrap().unwrap()).unwrap();
+            let file =
+                crate::base::ids::FileId::parse(&world.run(command).unwrap().unwrap()).unwrap();
             let (source, target) = (name("file"), "file".to_owned());
             service.task.container.files.push(FileMount {
                 file,

@@ -1,13 +1,13 @@
 //! A project whose migration has failed.
 
-use orch_stack::graph::Condition;
+use orch_project::graph::Condition;
 
 use super::history::{pass_monitoring, roll_back};
 use super::*;
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::ServiceSpec;
 use crate::objects::task::{RestartCondition, RestartPolicy};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
 
 fn specs(world: &World, image: &str) -> Vec<ServiceSpec> {
     let (mut job, mut web) = (world.spec("migrate", 1), world.spec("web", 1));

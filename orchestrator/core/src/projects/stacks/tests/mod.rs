@@ -16,23 +16,23 @@ mod stopped;
 mod teardown;
 mod world;
 
-use orch_stack::Names;
-use orch_stack::graph::Graph;
-use orch_stack::labels::FLAGS;
-use orch_stack::plan::{Effect, Interruption};
-use orch_stack::record::OwnedVolume;
-use orch_stack::request::{Deployment, Operation, Removal, Verb};
+use orch_project::Names;
+use orch_project::graph::Graph;
+use orch_project::labels::FLAGS;
+use orch_project::plan::{Effect, Interruption};
+use orch_project::record::OwnedVolume;
+use orch_project::request::{Deployment, Operation, Removal, Verb};
 use world::{BROKEN, SHOP, World, graph, name};
 
+use crate::base::ids::{PlanId, TokenId};
 use crate::control::stack::Submission;
 use crate::control::{self, Actor, Command, ControlError, TokenCommand};
-use crate::fixture::{Bench, with_labels};
-use crate::ids::{PlanId, TokenId};
 use crate::objects::artifact::Digest;
 use crate::objects::service::ServiceMode;
 use crate::objects::token::{Rights, Role};
 use crate::objects::{FileKind, Meta, Token};
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
+use crate::testing::fixture::{Bench, with_labels};
 
 fn names(keys: &[&str]) -> Names {
     keys.iter().map(|key| name(key)).collect()
@@ -190,7 +190,7 @@ fn stopped_service_keeps_the_volumes_of_its_slots_and_starts_in_them() {
     let second = world.bench.task(&world.bench.wanted(&db.id)[1].id);
     db.spec = world.spec("db", 2);
     let scaled = world.bench.write(|tx| {
-        crate::orchestrate::stop(tx, second, DesiredState::Remove);
+        crate::tasks::orchestrate::stop(tx, second, DesiredState::Remove);
         tx.put(db.clone());
         Ok(())
     });
@@ -214,12 +214,11 @@ fn stopped_service_keeps_the_volumes_of_its_slots_and_starts_in_them() {
 fn upgrade_builds_the_record_without_changing_a_service() {
     let mut world = World::on(Bench::with_nodes(2));
     let id = world.bench.create(world.spec("db", 2));
-    world.settle();
+    world.bench.simulate_nodes();
     assert!(world.bench.state.stack_by_name(SHOP).is_none());
     let tasks =
         |world: &World| Vec::from_iter(world.bench.wanted(&id).iter().map(|task| task.id.clone()));
     let before = (world.bench.service(&id), tasks(&world));
-    world.bench = world.bench.upgraded();
     world.settle();
     let record = &world.bench.state.stack_by_name(SHOP).unwrap().record;
     assert_eq!(

@@ -1,7 +1,7 @@
 //! A project's DNS names while a plan deploys it.
 
 use super::*;
-use crate::network::{CommonNetwork, common};
+use crate::networking::network::{CommonNetwork, common};
 use crate::objects::options::container::REPLICA_NAME;
 use crate::store::State;
 

@@ -1,20 +1,21 @@
 //! `compose restore`, with faults and other commands in each of its phases.
 
-use orch_stack::data::RestoreSource;
-use orch_stack::history::Outcome;
+use orch_project::data::RestoreSource;
+use orch_project::history::Outcome;
 
 use super::data_world::Shop;
 use super::history::pass_monitoring;
 use super::*;
+use crate::base::ids::CopyId;
 use crate::control::VolumeCommand;
-use crate::ids::CopyId;
+use crate::monitoring::problems;
 use crate::objects::Hindrance;
 use crate::objects::node::NodeState;
 use crate::objects::operation::{CopyEvent, VolumeReport};
 use crate::objects::options::placement::FAILOVER;
 use crate::objects::task::{RestartCondition, RestartPolicy};
-use crate::task_state::TaskState;
-use crate::{problems, volume_lifecycle};
+use crate::tasks::task_state::TaskState;
+use crate::volumes::volume_lifecycle;
 
 /// The backup `safe` is of the first version, and the second one runs.
 fn after_bad_deployment() -> Shop {

@@ -4,25 +4,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_stack::Names;
-use orch_stack::graph::{Condition, Dependency};
-use orch_stack::plan::{Action, Deleted, Step, StepState};
-use orch_stack::request::{Deployment, Operation, Verb};
-use orch_stack::selection::{Declared, Selection};
+use orch_project::Names;
+use orch_project::graph::{Condition, Dependency};
+use orch_project::plan::{Action, Deleted, Step, StepState};
+use orch_project::request::{Deployment, Operation, Verb};
+use orch_project::selection::{Declared, Selection};
 use proptest::prelude::*;
 
 use super::events::{
     CommandLine, Definition, Event, Files, JOB, KEYS, Subcommand, definition, event,
 };
 use super::world::{BROKEN, SHOP, World, name, volumes};
+use crate::base::ids::PlanId;
 use crate::control::stack::{StackCommand, Submission, current_stack};
 use crate::control::{Command, ControlError};
-use crate::ids::PlanId;
 use crate::objects::service::ServiceMode;
 use crate::objects::task::TaskOwner;
 use crate::objects::{ServiceSpec, Task};
-use crate::orchestrate::is_up_to_date;
 use crate::store::State;
+use crate::tasks::orchestrate::is_up_to_date;
 
 /// What one command may do.
 #[derive(Debug, Default)]

@@ -1,10 +1,10 @@
 //! What is left of a stopped service, and `create`.
 
 use super::*;
-use crate::agent::{self, Container, ContainerState, Exit, Step};
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::ServiceSpec;
-use crate::task_state::TaskState;
+use crate::tasks::agent::{self, Container, ContainerState, Exit, Step};
+use crate::tasks::task_state::TaskState;
 
 fn task_ids(world: &World) -> Vec<TaskId> {
     Vec::from_iter(world.bench.state.tasks().map(|task| task.id.clone()))

@@ -1,18 +1,18 @@
 //! Branches that come and go.
 
-use orch_stack::labels::{HOME, NAMESPACE, PROJECT};
-use orch_stack::plan::Deleted;
-use orch_stack::teardown::Teardown;
+use orch_project::labels::{HOME, NAMESPACE, PROJECT};
+use orch_project::plan::Deleted;
+use orch_project::teardown::Teardown;
 
 use super::*;
 use crate::control::Upload;
 use crate::control::stack::{StackCommand, current_stack, shared};
-use crate::fixture::faults::with_volume;
-use crate::fixture::{network_spec, on_network, service_spec};
 use crate::objects::artifact::{Blob, Platform};
 use crate::objects::mount::MountSource;
 use crate::objects::{Content, FileSpec, ImageRef, Labels, ServiceSpec};
-use crate::schedule::canonical_architecture;
+use crate::tasks::schedule::canonical_architecture;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{network_spec, on_network, service_spec};
 
 fn labels(key: &str, value: &str) -> Labels {
     [(key.to_owned(), value.to_owned())].into()

@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_stack::graph::{Condition, Dependency, Graph};
-use orch_stack::history::Origin;
-use orch_stack::labels::{ANONYMOUS, DIRECTORY, NAMESPACE, PROJECT};
-use orch_stack::plan::Plan;
-use orch_stack::request::{Deployment, Operation, Request};
+use orch_project::graph::{Condition, Dependency, Graph};
+use orch_project::history::Origin;
+use orch_project::labels::{ANONYMOUS, DIRECTORY, NAMESPACE, PROJECT};
+use orch_project::plan::Plan;
+use orch_project::request::{Deployment, Operation, Request};
 
-use crate::consensus::Group;
+use crate::base::ids::{NetworkId, PlanId};
+use crate::cluster::consensus::Group;
 use crate::control::stack::{StackCommand, Submission, current_stack};
 use crate::control::{self, Actor, Command, ControlError};
-use crate::fixture::{Bench, network_spec, on_network, service_spec, with_labels};
-use crate::ids::{NetworkId, PlanId};
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::stack::PlannedService;
 use crate::objects::token::Role;
 use crate::objects::{Labels, Service, ServiceSpec, Task};
-use crate::stacks::PlanRunner;
+use crate::projects::stacks::PlanRunner;
 use crate::store::State;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::{Bench, network_spec, on_network, service_spec, with_labels};
 
 pub(super) const SHOP: &str = "shop";
 /// The tasks of this image never get beyond starting.
@@ -65,7 +65,7 @@ pub(super) fn volumes(key: &str) -> [String; 3] {
 
 impl World {
     pub(super) fn new() -> Self {
-        Self::on(Bench::with_nodes(2).upgraded())
+        Self::on(Bench::with_nodes(2))
     }
 
     pub(super) fn on(mut bench: Bench) -> Self {

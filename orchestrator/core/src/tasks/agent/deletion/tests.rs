@@ -2,10 +2,10 @@
 
 use super::Verdict::{Delete, Keep, Wait};
 use super::*;
+use crate::base::time::Timestamp;
 use crate::objects::VolumeCopy;
 use crate::objects::lineage::{Lineage, Origin, Timeline};
 use crate::objects::volume::{CopyStatus, CurrentCopy};
-use crate::time::Timestamp;
 
 /// The copy in question is `OWN`. A move has come from `SOURCE`, or has led to `NEXT`.
 const SOURCE: u128 = 1;
@@ -164,7 +164,7 @@ const VERIFIED: Fate = Fate::Moved {
 fn source_of_a_move_goes_only_while_its_verified_successor_exists() {
     check(Scene::moved, &[
         ("its successor exists", |_| {}, Delete),
-        ("both are of 0.4.0", |scene| (scene.copy.lineage, scene.other().lineage) = (None, None), Delete),
+        ("both lack a lineage", |scene| (scene.copy.lineage, scene.other().lineage) = (None, None), Delete),
         ("it is the live copy", |scene| scene.copy.state = DiskState::Active, Keep),
         ("it was chosen again since", Scene::choose_again, Keep),
         ("a container has written to it", |scene| scene.is_written_since_move = true, Keep),
@@ -196,7 +196,7 @@ fn staged_copy_goes_only_while_its_source_exists() {
         ("the record lacks it", |scene| scene.record.old_copies.clear(), Delete),
         ("its source has moved on", |scene| *scene.other() = used(NEXT, DiskState::Active), Delete),
         ("its source is in another move", |scene| scene.other().state = released(NEXT), Delete),
-        ("it is of 0.4.0", |scene| scene.copy.state = staged(StagingSource::Unknown), Delete),
+        ("its source is unknown", |scene| scene.copy.state = staged(StagingSource::Unknown), Delete),
         ("it has no files", |scene| (scene.copy.is_empty, scene.other) = (true, None), Delete),
         ("its source was pruned", |scene| scene.other = None, Keep),
         ("its source was emptied", |scene| scene.other().is_empty = true, Keep),

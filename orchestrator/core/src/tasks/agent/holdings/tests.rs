@@ -1,13 +1,13 @@
 //! What a node deletes, after each history of its cluster.
 
 use super::*;
-use crate::dispatch::assignment;
-use crate::fixture::{Bench, service_spec};
+use crate::cluster::dispatch::assignment;
 use crate::objects::Task;
 use crate::objects::artifact::AssignedArtifact;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::files::FILES;
 use crate::store::UNKNOWN_VERSIONS;
+use crate::testing::fixture::{Bench, service_spec};
 
 const ID: Digest = Digest([1; 32]);
 const DAY: Duration = Duration::from_secs(24 * 3600);

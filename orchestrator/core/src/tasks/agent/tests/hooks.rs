@@ -1,9 +1,9 @@
 //! Tests of a task's steps around its hooks.
 
 use super::*;
-use crate::agent::hooks::{HookedTask, Outcome, keep_error};
 use crate::objects::options::container::HEALTH;
 use crate::objects::options::hooks::{POST_START, PRE_STOP};
+use crate::tasks::agent::hooks::{HookedTask, Outcome, keep_error};
 
 fn hooked(desired: DesiredState, state: TaskState, health: &str) -> Task {
     let (mut task, hook) = (task(desired), r#"[{"command": ["true"]}]"#);

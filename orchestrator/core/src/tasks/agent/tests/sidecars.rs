@@ -1,8 +1,8 @@
 //! The order of owners and sidecars on their node.
 
 use super::*;
-use crate::agent::sidecars::{Peer, Sidecars};
 use crate::objects::Joined;
+use crate::tasks::agent::sidecars::{Peer, Sidecars};
 
 const OWNER: usize = 0;
 const SIDECAR: usize = 1;

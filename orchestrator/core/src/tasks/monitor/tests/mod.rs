@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Monitor;
-use crate::fixture::{Bench, service_spec};
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
 use crate::objects::{ServiceSpec, Task};
 use crate::store::usage::{Fill, NodeSample, PERIOD, TaskSample, Usage};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::{Bench, service_spec};
 
 const MIB: u64 = 1 << 20;
 /// The memory of each node, in MiB.
@@ -30,7 +30,7 @@ struct Cluster {
 impl Cluster {
     fn new(other: &[u64]) -> Self {
         let mut cluster = Self {
-            bench: Bench::with_nodes(other.len().try_into().unwrap()).upgraded(),
+            bench: Bench::with_nodes(other.len().try_into().unwrap()),
             monitor: Monitor::default(),
             sizes: BTreeMap::new(),
             other: other.to_vec(),

@@ -2,11 +2,11 @@
 
 use super::{Cluster, MIB};
 use crate::control;
-use crate::fixture::service_spec;
 use crate::objects::service::ServiceMode;
 use crate::objects::{Cause, Task};
 use crate::store::usage::{NodeSample, TaskSample};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::service_spec;
 
 #[test]
 fn peak_is_coarse_and_steady_use_writes_nothing() {

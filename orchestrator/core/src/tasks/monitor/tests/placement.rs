@@ -4,11 +4,11 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::{Cluster, MIB, NODE};
-use crate::fixture::service_spec;
+use crate::cluster::plan::{Plan, foresee};
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::service::{UpdateConfig, UpdateOrder};
-use crate::plan::{Plan, foresee};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::service_spec;
 
 #[test]
 fn free_memory_breaks_ties_and_small_differences_do_not() {

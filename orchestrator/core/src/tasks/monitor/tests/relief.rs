@@ -1,10 +1,10 @@
 //! Running tasks that move because of memory.
 
 use super::Cluster;
+use crate::base::ids::ServiceId;
 use crate::control;
-use crate::fixture::{service_spec, with_labels};
-use crate::ids::ServiceId;
 use crate::objects::node::Availability;
+use crate::testing::fixture::{service_spec, with_labels};
 
 fn automatic(cluster: &mut Cluster, name: &str, size: u64) -> ServiceId {
     let spec = with_labels(service_spec(name, 1), &[("orch.rebalance", "true")]);

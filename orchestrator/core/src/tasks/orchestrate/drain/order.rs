@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
-use orch_stack::Names;
+use orch_project::Names;
 
 use super::project::{Project, runs_in_drain};
 use super::waits::{Wait, before_start, before_stop};
-use crate::alarm::Alarms;
+use crate::base::alarm::Alarms;
+use crate::base::scope::{Scope, Unit};
 use crate::objects::operation::{OperationKind, Phase};
 use crate::objects::task::DrainWait;
 use crate::objects::{Operation, Task};
-use crate::scope::{Scope, Unit};
 use crate::store::{State, Tx};
-use crate::task_state::DesiredState;
-use crate::volume_binding::Group;
+use crate::tasks::task_state::DesiredState;
+use crate::volumes::volume_binding::Group;
 
 /// Whether a task must keep running on its drained node for now.
 pub(crate) fn holds_stop(tx: &Tx<'_>, task: &Task) -> bool {

@@ -1,17 +1,17 @@
 //! The tasks of a project that are going to leave a drained node, and how soon.
 
-use orch_stack::Names;
-use orch_stack::graph::Graph;
+use orch_project::Names;
+use orch_project::graph::Graph;
 
 use super::{options, stops_first};
-use crate::ids::NodeId;
+use crate::base::ids::NodeId;
 use crate::objects::operation::{OperationKind, Phase};
 use crate::objects::{Cause, Operation, Service, Task};
-use crate::orchestrate::predicates::{is_drained, is_working, node_of, replacement};
-use crate::orchestrate::slots::{Slots, should_restart};
 use crate::store::State;
-use crate::task_state::TaskState;
-use crate::volume_binding::{Binding, Group, may_stop, other_slot_is_moving};
+use crate::tasks::orchestrate::predicates::{is_drained, is_working, node_of, replacement};
+use crate::tasks::orchestrate::slots::{Slots, should_restart};
+use crate::tasks::task_state::TaskState;
+use crate::volumes::volume_binding::{Binding, Group, may_stop, other_slot_is_moving};
 
 /// How something that is waited for gets on. The later ones are given more time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_common::Check;
-use orch_stack::graph::{Condition, Dependency, Graph};
-use orch_stack::record::Member;
+use orch_project::graph::{Condition, Dependency, Graph};
+use orch_project::record::Member;
 use proptest::prelude::*;
 
 use super::{drain_progress, order};
-use crate::fixture::faults::with_volume;
-use crate::fixture::{Bench, service_spec, with_labels};
+use crate::cluster::plan::{Plan, foresee, simulate_copies};
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::service::ServiceMode;
 use crate::objects::task::{ContainerStatus, RestartCondition, RestartPolicy};
 use crate::objects::{ServiceSpec, Stack, Task};
-use crate::plan::{Plan, foresee, simulate_copies};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{Bench, service_spec, with_labels};
 
 const START_FIRST: (&str, &str) = ("orch.drain.order", "start-first");
 const ONE_BY_ONE: (&str, &str) = ("orch.drain.max-unavailable", "1");
@@ -57,7 +57,7 @@ impl Shop {
     /// Each edge has the indexes of a dependent and its dependency. The first `used` of three nodes
     /// get the tasks.
     fn new(specs: &[ServiceSpec], edges: &[(usize, usize)], used: usize) -> Self {
-        let mut bench = Bench::with_nodes(3).upgraded();
+        let mut bench = Bench::with_nodes(3);
         let set_others = |bench: &mut Bench, availability| {
             (used..3).for_each(|index| {
                 bench.update_node(index, |spec| spec.availability = availability)

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use orch_stack::readiness::{Baseline, Goal, Readiness, WaitKind, judge};
-use orch_stack::watch::{STALL_TIMEOUT, START_TIMEOUT};
+use orch_project::readiness::{Baseline, Goal, Readiness, WaitKind, judge};
+use orch_project::watch::{STALL_TIMEOUT, START_TIMEOUT};
 
 use super::project::{Pace, Project, departure};
 use super::stops_first;
 use crate::objects::operation::Phase;
 use crate::objects::{Operation, Service, Task};
-use crate::orchestrate::predicates::is_working;
-use crate::orchestrate::service_view;
-use crate::sidecars::has_joined;
 use crate::store::State;
-use crate::task_state::{DesiredState, TaskState};
-use crate::volume_binding::{Binding, Group};
+use crate::tasks::orchestrate::predicates::is_working;
+use crate::tasks::orchestrate::service_view;
+use crate::tasks::sidecars::has_joined;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding::{Binding, Group};
 
 /// A wait, whether or not it is overdue.
 pub(super) struct Wait {

@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use super::Pass;
 use crate::objects::{Reason, Task};
-use crate::orchestrate::failover::is_displaced;
-use crate::orchestrate::predicates::{is_drained, is_newer, is_up_to_date, lost_node, node_of};
-use crate::orchestrate::relocate::is_unused;
-use crate::orchestrate::restart::is_misplaced;
-use crate::orchestrate::slots::{Slot, should_restart};
 use crate::store::Tx;
-use crate::task_state::DesiredState;
-use crate::volume_binding::Binding;
+use crate::tasks::orchestrate::failover::is_displaced;
+use crate::tasks::orchestrate::predicates::{
+    is_drained, is_newer, is_up_to_date, lost_node, node_of,
+};
+use crate::tasks::orchestrate::relocate::is_unused;
+use crate::tasks::orchestrate::restart::is_misplaced;
+use crate::tasks::orchestrate::slots::{Slot, should_restart};
+use crate::tasks::task_state::DesiredState;
+use crate::volumes::volume_binding::Binding;
 
 pub(super) fn needless(tx: &mut Tx<'_>, pass: &mut Pass<'_>, slot: &mut Slot) {
     after_recovery(tx, pass, slot);

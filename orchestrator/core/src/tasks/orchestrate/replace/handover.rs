@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Pass;
-use crate::alarm::Clockwork;
-use crate::ids::TaskId;
+use crate::base::alarm::Clockwork;
+use crate::base::ids::TaskId;
 use crate::objects::service::UpdateConfig;
-use crate::objects::{Cause, Move, Service, Takeover, Task};
-use crate::orchestrate::drain::order;
-use crate::orchestrate::predicates::{
+use crate::objects::{Cause, Move, Reason, Service, Task};
+use crate::store::{State, Tx};
+use crate::tasks::orchestrate::drain::order;
+use crate::tasks::orchestrate::predicates::{
     has_failed_node, is_drained, is_expendable, is_settled, is_up_to_date, is_working, lost_node,
     node_of,
 };
-use crate::orchestrate::slots::Slot;
-use crate::orchestrate::{relocate, trial};
-use crate::store::{State, Tx};
-use crate::task_state::{DesiredState, TaskState};
-use crate::volume_binding::Binding;
+use crate::tasks::orchestrate::slots::Slot;
+use crate::tasks::orchestrate::{relocate, trial};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::volumes::volume_binding::Binding;
 
 /// Longest time for which rebalancing watches a new task before the old one stops. The service's
 /// time for watching updates counts if it is shorter.
@@ -128,9 +128,13 @@ fn is_prepared(tx: &Tx<'_>, new: &Task, old: &Task) -> bool {
 
 /// Whether `new` may start only after `old`, which is still wanted. A stateless task on an unfit
 /// node serves until its replacement does, unless that takes its address.
-pub(in crate::orchestrate) fn must_stop_first(state: &State, new: &Task, old: &Task) -> bool {
+pub(in crate::tasks::orchestrate) fn must_stop_first(
+    state: &State,
+    new: &Task,
+    old: &Task,
+) -> bool {
     let serves_on = is_expendable(state, old) && old.is_serving() && new.node != old.node;
-    new.takeover.is_some() && (!serves_on || new.spec.has_fixed_address())
+    new.takes_over && (!serves_on || new.spec.has_fixed_address())
 }
 
 /// Whether `new` got no address or no node, and may get those of `old`.
@@ -138,7 +142,7 @@ fn is_in_the_way(state: &State, new: &Task, old: &Task) -> bool {
     if new.status.state > TaskState::Pending || new.status.cause.is_none() {
         return false;
     }
-    let stops_first = new.takeover == Some(Takeover::Update);
+    let stops_first = new.takeover() == Some(Reason::Update);
     let node = node_of(state, old);
     if new.status.state == TaskState::New {
         return stops_first && node.is_some_and(|node| is_working(node));

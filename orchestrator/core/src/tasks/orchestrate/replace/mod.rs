@@ -16,10 +16,10 @@ use super::slots::Slot;
 use super::tasks::new_task;
 use super::wish::{self, Request, Successor, Wish};
 use super::{failover, relocate, restart};
-use crate::alarm::{Alarm, Clockwork};
+use crate::base::alarm::{Alarm, Clockwork};
 use crate::objects::{Reason, Replacement, Service, SlotId, Task};
 use crate::store::Tx;
-use crate::task_state::DesiredState;
+use crate::tasks::task_state::DesiredState;
 
 /// What the decisions for all slots of a service have in common.
 pub(super) struct Pass<'a> {
@@ -96,11 +96,19 @@ pub(super) fn carry_out(
     for (stopped, desired) in &request.stop {
         slot.stop(tx, *desired, |task| task.id == *stopped);
     }
-    let mut task = successor(tx, service, id, request.successor?)?;
-    if slot.wanted().next().is_none() && request.reason != Reason::Move {
-        task.takeover = None;
-    }
-    task.replaces = Some(match task.takeover.map(Reason::from) {
+    let wanted = request.successor?;
+    let can_take_over = slot.wanted().next().is_some() || request.reason == Reason::Move;
+    let takeover = match wanted {
+        Successor::TakesOver(_, reason) if can_take_over => Some(reason),
+        Successor::TakesOver(..)
+        | Successor::After(_)
+        | Successor::Like(..)
+        | Successor::On(_)
+        | Successor::Canary => None,
+    };
+    let mut task = successor(tx, service, id, wanted)?;
+    task.takes_over = takeover.is_some();
+    task.replaces = Some(match takeover {
         // A takeover that has failed is tried again, for the same task and the same reason.
         Some(reason) if reason != request.reason => Replacement {
             task: slot.wanted().next().map(|old| old.id.clone()),
@@ -126,11 +134,9 @@ fn successor(
     successor: Successor,
 ) -> Option<Task> {
     Some(match successor {
-        Successor::After(time) => new_task(tx, service, slot, Some(time)),
-        Successor::TakesOver(time, takeover) => Task {
-            takeover: Some(takeover),
-            ..new_task(tx, service, slot, Some(time))
-        },
+        Successor::After(time) | Successor::TakesOver(time, _) => {
+            new_task(tx, service, slot, Some(time))
+        }
         Successor::Like(time, old) => Task {
             owner: old.owner.clone(),
             spec: Arc::clone(&old.spec),

@@ -6,20 +6,20 @@
 use std::sync::Arc;
 
 use super::{Pass, carry_out, decide_together};
-use crate::ids::TaskId;
+use crate::base::ids::TaskId;
 use crate::objects::{Reason, Service, SlotId, Task};
-use crate::orchestrate::monitoring::stops_first;
-use crate::orchestrate::predicates::{is_settled, is_up_to_date, takes_tasks};
-use crate::orchestrate::slots::{Slot, should_restart};
-use crate::orchestrate::trial;
-use crate::orchestrate::wish::{Request, Successor, Wish};
-use crate::schedule::may_run_on;
 use crate::store::Tx;
-use crate::task_state::DesiredState;
+use crate::tasks::orchestrate::monitoring::stops_first;
+use crate::tasks::orchestrate::predicates::{is_settled, is_up_to_date, takes_tasks};
+use crate::tasks::orchestrate::slots::{Slot, should_restart};
+use crate::tasks::orchestrate::trial;
+use crate::tasks::orchestrate::wish::{Request, Successor, Wish};
+use crate::tasks::schedule::may_run_on;
+use crate::tasks::task_state::DesiredState;
 
 /// Decides for a slot. `turn` is the wish of a module that paces itself. Returns the task that was
 /// created for that wish.
-pub(in crate::orchestrate) fn decide(
+pub(in crate::tasks::orchestrate) fn decide(
     tx: &mut Tx<'_>,
     pass: &mut Pass<'_>,
     id: &SlotId,

@@ -12,18 +12,18 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 pub use obstacle::sleep_obstacle;
-use orch_stack::graph::Condition;
+use orch_project::graph::Condition;
 pub(super) use order::awaits_dependencies;
 
 use super::replace;
 use super::slots::{Slot, Slots, should_restart};
 use super::wish::{Request, Successor, Wish};
-use crate::alarm::Alarm;
+use crate::base::alarm::Alarm;
+use crate::base::time::Timestamp;
 use crate::objects::sleep::WAKE_TIMEOUT;
-use crate::objects::{Level, Reason, Service, SleepPhase, SlotId, Task};
+use crate::objects::{Reason, Service, SleepPhase, SlotId, Task};
 use crate::store::{State, Tx};
-use crate::task_state::DesiredState;
-use crate::time::Timestamp;
+use crate::tasks::task_state::DesiredState;
 
 /// The shortest pause before a task that has failed while waking is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ fn mark(tx: &mut Tx<'_>, service: &Service, slot: &mut Slot) {
 
 /// Lets one task of a slot keep its addresses for the successor, unless others have them by now.
 fn keep_addresses(tx: &mut Tx<'_>, slot: &mut Slot) {
-    if tx.level() < Level::SIXTH || slot.history().any(|task| task.keeps_addresses) {
+    if slot.history().any(|task| task.keeps_addresses) {
         return;
     }
     let are_free = |task: &Task| {

@@ -1,24 +1,21 @@
 //! What keeps a group awake although it has no clients.
 
-use orch_stack::graph::Condition;
-use orch_stack::readiness::{Baseline, Goal, Readiness, WaitKind, judge};
+use orch_project::graph::Condition;
+use orch_project::readiness::{Baseline, Goal, Readiness, WaitKind, judge};
 
 use super::is_needed_as;
-use crate::objects::{Cause, Check, Level, Service, Task};
-use crate::orchestrate::{cron, service_view};
+use crate::objects::{Cause, Check, Service, Task};
 use crate::store::State;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::orchestrate::{cron, service_view};
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// The work that keeps a group from falling asleep, even without clients.
 pub fn sleep_obstacle(state: &State, group: &str) -> Option<String> {
     state.sleepers(group).find_map(|service| {
         let mut tasks = state.tasks_of(Some(&service.id));
-        // An older leader would wake all slots with the spec that has failed.
         let work = if awaits_memory(state, service, group) {
             "waits for memory"
-        } else if service.is_updating()
-            && (state.level() < Level::SIXTH || is_advancing(state, service))
-        {
+        } else if service.is_updating() && is_advancing(state, service) {
             "has an update that is not complete"
         } else if is_running_job(state, service) {
             "is a running job"

@@ -3,26 +3,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_stack::Names;
-use orch_stack::graph::{Condition, Dependency};
-use orch_stack::readiness::{Baseline, Goal, Mode, Readiness, judge};
+use orch_project::Names;
+use orch_project::graph::{Condition, Dependency};
+use orch_project::readiness::{Baseline, Goal, Mode, Readiness, judge};
 
 use super::{is_retried, slots_of, waking_since};
-use crate::alarm::Alarm;
+use crate::base::alarm::Alarm;
+use crate::base::time::Timestamp;
+use crate::networking::primary;
 use crate::objects::{Reason, Service, Task};
-use crate::orchestrate::predicates::{is_up_to_date, is_working, node_of};
-use crate::orchestrate::service_view;
-use crate::orchestrate::slots::{Slot, should_restart};
-use crate::primary;
-use crate::sleep_graph::graph;
+use crate::projects::sleep_graph::graph;
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
+use crate::tasks::orchestrate::predicates::{is_up_to_date, is_working, node_of};
+use crate::tasks::orchestrate::service_view;
+use crate::tasks::orchestrate::slots::{Slot, should_restart};
 
 /// How long a service waits for its dependents beyond their drain times and grace periods.
 const EXIT_MARGIN: Duration = Duration::from_secs(45);
 
 /// Whether a waking service must not start yet. The end of the phase is the deadline.
-pub(in crate::orchestrate) fn awaits_dependencies(state: &State, service: &Service) -> bool {
+pub(in crate::tasks::orchestrate) fn awaits_dependencies(state: &State, service: &Service) -> bool {
     let Some((since, group)) = waking_since(state, service).zip(service.spec.sleep_group()) else {
         return false;
     };

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use super::waking_since;
-use crate::objects::{Cause, Level, Reason, Service, SlotId, Task};
-use crate::orchestrate::monitoring::{is_rollback, stops_first};
-use crate::orchestrate::predicates::is_up_to_date;
-use crate::orchestrate::slots::{Slot, Slots};
-use crate::orchestrate::trial::may_run_again;
-use crate::orchestrate::wish::{Request, Successor, Wish};
+use crate::base::time::Timestamp;
+use crate::objects::{Cause, Reason, Service, SlotId, Task};
 use crate::store::{State, Tx};
-use crate::time::Timestamp;
+use crate::tasks::orchestrate::monitoring::{is_rollback, stops_first};
+use crate::tasks::orchestrate::predicates::is_up_to_date;
+use crate::tasks::orchestrate::slots::{Slot, Slots};
+use crate::tasks::orchestrate::trial::may_run_again;
+use crate::tasks::orchestrate::wish::{Request, Successor, Wish};
 
 /// A successor for each slot that wakes with an older spec than its service has.
-pub(in crate::orchestrate) fn turns(
+pub(in crate::tasks::orchestrate) fn turns(
     tx: &Tx<'_>,
     service: &Service,
     slots: &Slots,
@@ -43,14 +43,13 @@ pub(super) fn successor(
     let is_kept = !is_up_to_date(service, old)
         && !is_rollback(service)
         && (service.is_updating() || !stops_first(service))
-        && state.level() >= Level::SIXTH
         && may_run_again(state, service, old);
     is_kept.then(|| Successor::Like(time, Arc::clone(old)))
 }
 
 /// Whether the update that has run `since` then must wait until a slot's old version has woken. An
 /// update stops a task at once if that does not run yet.
-pub(in crate::orchestrate) fn delays_update(
+pub(in crate::tasks::orchestrate) fn delays_update(
     tx: &Tx<'_>,
     service: &Service,
     slot: &Slot,

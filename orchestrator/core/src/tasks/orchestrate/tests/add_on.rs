@@ -2,7 +2,7 @@
 
 use super::cron::{MINUTE, finish, scheduled, wait, working};
 use super::*;
-use crate::fixture::with_labels;
+use crate::testing::fixture::with_labels;
 
 fn labelled(mode: ServiceMode, more: &[(&str, &str)]) -> ServiceSpec {
     let labels = [
@@ -74,7 +74,7 @@ fn schedule_passes_to_the_add_on_and_back_without_a_run() {
 
 #[test]
 fn task_that_the_add_on_has_started_runs_to_its_end_and_is_not_restarted() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let add_on = install(&mut bench);
     let mut spec = labelled(replicas(2), &[("swarm.cronjob.skip-running", "true")]);
     spec.task.restart = with_restart(RestartCondition::OnFailure, 0).task.restart;
@@ -86,19 +86,6 @@ fn task_that_the_add_on_has_started_runs_to_its_end_and_is_not_restarted() {
     wait(&mut bench, MINUTE);
     assert_eq!(bench.wanted(&id), started[1..]);
     finish(&mut bench, &id, TaskState::Complete);
-    wait(&mut bench, MINUTE);
-    assert_eq!(working(&bench, &id).len(), 1);
-}
-
-#[test]
-fn labels_of_the_add_on_count_from_level_3_on() {
-    let (mut bench, id) = running(1, labelled(replicas(0), &[]));
-    wait(&mut bench, MINUTE);
-    let warning = control::schedule_warning(&bench.state, &bench.service(&id).spec);
-    assert!(warning.unwrap().contains("on every node"));
-    let mut bench = bench.upgraded();
-    wait(&mut bench, SECOND);
-    assert_eq!(bench.tasks(&id), []);
     wait(&mut bench, MINUTE);
     assert_eq!(working(&bench, &id).len(), 1);
 }
@@ -132,7 +119,7 @@ fn service_that_loses_the_labels_after_a_run_gets_its_replicas() {
 
 #[test]
 fn faulty_labels_are_reported_while_the_add_on_still_runs() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     install(&mut bench);
     for (label, expected) in [
         ("swarm.cronjob.schedule", "cannot take this schedule over"),

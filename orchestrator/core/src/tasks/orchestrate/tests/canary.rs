@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::control::ControlError;
-use crate::fixture::faults::with_volume;
-use crate::fixture::{on_network, with_labels};
-use crate::health::{Condition, Health};
-use crate::network::{self, Protocol};
+use crate::monitoring::health::{Condition, Health};
+use crate::networking::network::{self, Protocol};
 use crate::objects::options::policy::{FROM, MODE, TO};
 use crate::objects::options::update::{CANARY, PROGRESS_DEADLINE};
 use crate::objects::service::EndpointMode;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{on_network, with_labels};
 
 fn web(replicas: u64) -> ServiceSpec {
     let mut spec = with_labels(service_spec("web", replicas), &[(CANARY, "10%")]);

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::dispatch::Finding;
-use crate::fixture::faults::with_volume;
-use crate::fixture::with_labels;
+use crate::cluster::dispatch::Finding;
 use crate::objects::options::placement::{FAILOVER, GROUP};
 use crate::objects::{HostVolumes, VolumeMark};
-use crate::volume_binding;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::with_labels;
+use crate::volumes::volume_binding;
 
 /// A writer, and two readers of its volume.
 fn group() -> (Bench, [ServiceId; 2]) {

@@ -1,12 +1,12 @@
 //! Tests of scheduled jobs. The clock of a new bench shows 00:16:40.
 
 use super::*;
-use crate::fixture::with_labels;
-use crate::health::{Condition, Health};
+use crate::cluster::plan::{Plan, foresee};
+use crate::cluster::reconcile::Reconciler;
+use crate::monitoring::health::{Condition, Health};
 use crate::objects::Hindrance;
-use crate::orchestrate::cron::next_run;
-use crate::plan::{Plan, foresee};
-use crate::reconcile::Reconciler;
+use crate::tasks::orchestrate::cron::next_run;
+use crate::testing::fixture::with_labels;
 
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 const EACH_MINUTE: (&str, &str) = ("orch.cron", "* * * * *");
@@ -21,7 +21,7 @@ fn job(labels: &[(&str, &str)]) -> ServiceSpec {
 }
 
 pub(super) fn scheduled(nodes: u8, spec: ServiceSpec) -> (Bench, ServiceId) {
-    let mut bench = Bench::with_nodes(nodes).upgraded();
+    let mut bench = Bench::with_nodes(nodes);
     let id = bench.create(spec);
     (bench, id)
 }
@@ -287,7 +287,7 @@ fn zone_of_the_swarm_holds_from_its_change_on_for_jobs_without_their_own() {
 
 #[test]
 fn wrong_schedules_are_refused_at_once_with_the_reason() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let lasting = with_labels(service_spec("s", 1), &[EACH_MINUTE]);
     let global = ServiceSpec {
         mode: ServiceMode::Global,

@@ -1,15 +1,15 @@
 //! Tests of drained nodes with options for order and pace.
 
 use super::{SECOND, new_image, running, update_state, with_restart};
-use crate::fixture::{Bench, service_spec};
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
 use crate::objects::Task;
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::options::node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 use crate::objects::service::{ServiceMode, UpdateState};
 use crate::objects::task::RestartCondition;
-use crate::orchestrate::drain_progress;
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::orchestrate::drain_progress;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::{Bench, service_spec};
 
 /// Drains a node a second later.
 fn drain(bench: &mut Bench, node: usize, options: &[(&str, &str)]) {
@@ -108,6 +108,7 @@ fn start_first_drain_keeps_only_the_replacements_if_the_drained_host_is_lost() {
     drain(&mut bench, node, START_FIRST);
     let new = bench.wanted(&id)[1].clone();
     bench.set_node(node, NodeState::Down);
+    bench.simulate_nodes();
     assert_eq!(bench.wanted(&id), [bench.task(&new.id).into()]);
 }
 
@@ -209,9 +210,14 @@ fn updates_and_drains_together_keep_to_the_limit_of_missing_tasks() {
         assert!(serving(&bench, &id) >= 5);
         let stopping = bench.state.tasks().find(|t| {
             let stops = !t.is_wanted() && !t.status.state.is_terminal();
-            stops || (t.desired == DesiredState::Running && t.status.state < TaskState::Running)
+            stops
+                || (t.desired == DesiredState::Ready && t.status.state < TaskState::Ready)
+                || (t.desired == DesiredState::Running && t.status.state < TaskState::Running)
         });
         match stopping.map(|t| Task::clone(t)) {
+            Some(task) if task.desired == DesiredState::Ready => {
+                bench.report(&task, TaskState::Ready)
+            }
             Some(task) if task.is_wanted() => bench.report(&task, TaskState::Running),
             Some(task) => bench.report(&task, TaskState::Shutdown),
             None => bench.advance(SECOND),

@@ -1,15 +1,16 @@
 //! Tasks of nodes that are lost or unfit.
 
 use super::*;
-use crate::dispatch::Finding;
-use crate::fixture::faults::{with_mount, with_volume};
-use crate::fixture::with_labels;
+use crate::cluster::dispatch::Finding;
+use crate::cluster::outage;
+use crate::cluster::reconcile::Reconciler;
+use crate::networking::network;
 use crate::objects::mount::MountSource;
 use crate::objects::options::cluster::HOST_LOSS_DELAY;
-use crate::orchestrate::{drain_progress, exhausted_slots, hindrance};
-use crate::reconcile::Reconciler;
 use crate::store::Change;
-use crate::{network, outage};
+use crate::tasks::orchestrate::{drain_progress, exhausted_slots, hindrance};
+use crate::testing::fixture::faults::{with_mount, with_volume};
+use crate::testing::fixture::with_labels;
 
 fn web() -> ServiceSpec {
     service_spec("web", 1)

@@ -1,12 +1,12 @@
 //! Which task of a slot's history decides about restarts.
 
 use super::*;
-use crate::time::Timestamp;
+use crate::base::time::Timestamp;
 
 /// A service with one running task, created by a leader whose clock is two hours ahead. Also
 /// returns the right time.
 fn created_ahead(condition: RestartCondition, max_attempts: u64) -> (Bench, ServiceId, Timestamp) {
-    let mut bench = Bench::with_nodes(2).upgraded();
+    let mut bench = Bench::with_nodes(2);
     let right_time = bench.now;
     bench.run_for(7200);
     let mut spec = service_spec("web", 1);
@@ -70,7 +70,7 @@ fn assert_eviction_follows_the_restart_policy(evict: fn(&mut Bench)) {
     ] {
         let mut spec = with_restart(condition, 0);
         spec.task.placement.constraints = vec!["node.labels.retired!=yes".to_owned()].into();
-        let mut bench = Bench::with_nodes(2).upgraded();
+        let mut bench = Bench::with_nodes(2);
         let id = bench.create(spec);
         bench.run_for(60);
         fail_update(&mut bench, &id, UpdateOrder::StopFirst);

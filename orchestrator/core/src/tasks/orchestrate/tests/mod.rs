@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::base::ids::{NodeId, ServiceId};
+use crate::base::time::Timestamp;
 use crate::control;
-use crate::fixture::{Bench, service_spec};
-use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::{Availability, NodeState};
 use crate::objects::service::{
     FailureAction, PortConfig, PublishMode, ServiceMode, UpdateConfig, UpdateOrder, UpdateState,
@@ -13,8 +13,8 @@ use crate::objects::service::{
 use crate::objects::task::{LogDriver, RestartCondition, RestartPolicy};
 use crate::objects::{ClusterSpec, Service, ServiceSpec, SlotId, Task};
 use crate::store::Object;
-use crate::task_state::{DesiredState, TaskState};
-use crate::time::Timestamp;
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::{Bench, service_spec};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -290,7 +290,7 @@ fn update_of_ports_and_labels_replaces_no_task() {
             spec.labels.insert("a".to_owned(), "b".to_owned());
             spec.endpoint.ports.push(PortConfig {
                 name: String::new(),
-                protocol: crate::network::Protocol::Tcp,
+                protocol: crate::networking::network::Protocol::Tcp,
                 target: 6379,
                 published: Some(6379),
                 mode: PublishMode::Ingress,

@@ -1,16 +1,16 @@
 //! Two reasons to replace the task of one slot.
 
 use super::*;
+use crate::base::ids::TaskId;
 use crate::control::{Command, VolumeCommand};
-use crate::fixture::faults::with_volume;
-use crate::fixture::with_labels;
-use crate::ids::TaskId;
 use crate::objects::operation::{OperationEvent, Progress, VolumeReport};
 use crate::objects::options::sleep::AFTER;
 use crate::objects::options::update::CANARY;
 use crate::objects::{Reason, Replacement, SleepPhase};
-use crate::orchestrate::wish::{Request, Successor, Wish, rank};
-use crate::orchestrate::{restart_slot, sleep_obstacle};
+use crate::tasks::orchestrate::wish::{Request, Successor, Wish, rank};
+use crate::tasks::orchestrate::{restart_slot, sleep_obstacle};
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::with_labels;
 
 /// The most urgent one first.
 const REASONS: [Reason; 10] = [
@@ -110,7 +110,7 @@ fn cause(bench: &mut Bench, id: &ServiceId, old: &Task, reason: Reason) {
         let (id, phase) = (operation.id.clone(), operation.phase);
         let event = OperationEvent::Progress(Progress::default());
         let reports = vec![VolumeReport::Operation { id, phase, event }];
-        bench.change(|tx| crate::volume_lifecycle::report(tx, &operation.worker, reports));
+        bench.change(|tx| crate::volumes::volume_lifecycle::report(tx, &operation.worker, reports));
         bench.step();
     }
 }
@@ -122,7 +122,7 @@ fn enter(bench: &mut Bench, phase: SleepPhase) {
 
 /// Two replicas on the first of three nodes, with the options that these reasons need.
 fn crowded(reasons: [Reason; 2]) -> (Bench, ServiceId) {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let set_others = |bench: &mut Bench, availability| {
         for index in [1, 2] {
             bench.update_node(index, |spec| spec.availability = availability);
@@ -141,7 +141,7 @@ fn crowded(reasons: [Reason; 2]) -> (Bench, ServiceId) {
     }
     let id = bench.create(spec);
     bench.run_for(1);
-    bench.change(crate::plan::simulate_copies);
+    bench.change(crate::cluster::plan::simulate_copies);
     set_others(&mut bench, Availability::Active);
     (bench, id)
 }
@@ -162,12 +162,12 @@ fn assert_settles(bench: &mut Bench, id: &ServiceId, reasons: [Reason; 2]) {
         bench.set_node(0, NodeState::Ready);
     }
     for _ in 0..8 {
-        bench.change(crate::plan::simulate_copies);
+        bench.change(crate::cluster::plan::simulate_copies);
         bench.run_for(15);
     }
     let mut tasks = bench.wanted(id);
     tasks.retain(|task| !task.is_canary);
-    let is_settled = |task: &Arc<Task>| crate::orchestrate::is_settled(&bench.state, task);
+    let is_settled = |task: &Arc<Task>| crate::tasks::orchestrate::is_settled(&bench.state, task);
     let is_whole = tasks.len() == 2 && tasks.iter().all(is_settled);
     assert!(is_whole, "{reasons:?}: {tasks:#?}");
     assert_eq!(bench.state.operations().next(), None, "{reasons:?}");

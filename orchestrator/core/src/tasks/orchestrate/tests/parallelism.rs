@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::dispatch::TaskReport;
+use crate::cluster::dispatch::TaskReport;
 use crate::objects::task::TaskStatus;
 
 /// The slots in which a task serves.
@@ -13,6 +13,18 @@ fn serving(bench: &Bench, id: &ServiceId) -> BTreeSet<SlotId> {
     let wanted = bench.wanted(id).into_iter();
     let serving = wanted.filter(|task| task.is_serving());
     serving.filter_map(|task| task.slot().cloned()).collect()
+}
+
+/// Of those, the slots whose turn has not come. In its turn, a slot's task stops as soon as the
+/// next one is prepared.
+fn undisturbed(bench: &Bench, id: &ServiceId) -> BTreeSet<SlotId> {
+    let mut slots = serving(bench, id);
+    for task in bench.wanted(id) {
+        if task.takes_over && !task.is_serving() {
+            slots.retain(|slot| task.slot() != Some(slot));
+        }
+    }
+    slots
 }
 
 fn parallel(replicas: u64, parallelism: u64) -> ServiceSpec {
@@ -40,16 +52,23 @@ fn no_node(spec: &mut ServiceSpec) {
 fn half_updated(change: fn(&mut ServiceSpec)) -> (Bench, ServiceId) {
     let (mut bench, id) = running(4, parallel(4, 2));
     bench.update(&id, change).unwrap();
+    let report = |bench: &mut Bench, slot: u64, desired: DesiredState, state: TaskState| {
+        let mut tasks = bench.tasks(&id);
+        tasks.retain(|task| task.slot() == Some(&SlotId::Number(slot)) && task.desired == desired);
+        bench.report(&tasks[0], state);
+    };
     for slot in [1, 2] {
-        let tasks = bench.tasks(&id).into_iter();
-        let here = tasks.filter(|task| task.slot() == Some(&SlotId::Number(slot)));
-        for task in here.collect::<Vec<_>>() {
-            let end = match task.is_wanted() {
-                true => TaskState::Running,
-                false => TaskState::Shutdown,
-            };
-            bench.report(&task, end);
-        }
+        report(&mut bench, slot, DesiredState::Ready, TaskState::Ready);
+        report(
+            &mut bench,
+            slot,
+            DesiredState::Shutdown,
+            TaskState::Shutdown,
+        );
+        report(&mut bench, slot, DesiredState::Running, TaskState::Running);
+    }
+    for slot in [3, 4] {
+        report(&mut bench, slot, DesiredState::Ready, TaskState::Ready);
     }
     assert_eq!(serving(&bench, &id).len(), 2);
     (bench, id)
@@ -209,9 +228,9 @@ fn happen(bench: &mut Bench, id: &ServiceId, happening: &Happening) {
     }
 }
 
-/// The slots whose tasks have served, but do not now.
+/// The slots whose tasks have served, but do not now or are about to stop.
 fn missing(bench: &Bench, id: &ServiceId) -> usize {
-    let serving = serving(bench, id);
+    let serving = undisturbed(bench, id);
     let wanted: BTreeSet<_> = bench.wanted(id).iter().map(|t| t.slot().cloned()).collect();
     let tasks = bench.tasks(id).into_iter();
     let served = tasks.filter(|t| t.running_since.is_some() && t.desired != DesiredState::Remove);
@@ -236,9 +255,9 @@ proptest! {
         let (mut bench, id) = running(4, spec);
         for happening in &happenings {
             happen(&mut bench, &id, happening);
-            let before = serving(&bench, &id);
+            let before = undisturbed(&bench, &id);
             bench.step();
-            let after = serving(&bench, &id);
+            let after = undisturbed(&bench, &id);
             let wanted: BTreeSet<_> = bench.wanted(&id).iter().map(|t| t.slot().cloned()).collect();
             let stopped = before.difference(&after);
             let stopped = stopped.filter(|slot| wanted.contains(&Some((*slot).clone()))).count();

@@ -1,16 +1,16 @@
 //! Tests of rebalancing.
 
 use super::*;
-use crate::fixture::{on_network, with_labels};
+use crate::cluster::plan::{Plan, foresee};
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::service::UpdateStatus;
 use crate::objects::{Balance, Move, Service};
-use crate::orchestrate::rebalance::CALM;
-use crate::plan::{Plan, foresee};
+use crate::tasks::orchestrate::rebalance::CALM;
+use crate::testing::fixture::{on_network, with_labels};
 
 /// A cluster whose services were created while only the first node was ready.
 fn crowded<const N: usize>(nodes: u8, specs: [ServiceSpec; N]) -> (Bench, [ServiceId; N]) {
-    let mut bench = Bench::with_nodes(nodes).upgraded();
+    let mut bench = Bench::with_nodes(nodes);
     let ids = crowd(&mut bench, specs);
     (bench, ids)
 }
@@ -205,7 +205,7 @@ fn old_task_stays_if_the_new_one_does_not_come_up() {
 
 #[test]
 fn service_without_a_free_address_holds_up_no_other() {
-    let mut bench = Bench::with_nodes(2).upgraded();
+    let mut bench = Bench::with_nodes(2);
     let network = bench.network("small", Some("10.0.10.0/29"));
     let full = on_network(service_spec("full", 4), &network);
     let ids = crowd(&mut bench, [full, service_spec("other", 2)]);

@@ -5,23 +5,21 @@ mod events;
 
 use std::collections::BTreeMap;
 
-use orch_stack::graph::{Condition, Dependency};
-use orch_stack::record::Member;
+use orch_project::graph::{Condition, Dependency};
+use orch_project::record::Member;
 
 use super::*;
-use crate::consensus::Group;
-use crate::control::Command;
-use crate::dispatch::{Acknowledgement, Drain, InForce, assignment};
-use crate::fixture::faults::with_volume;
-use crate::fixture::{on_network, with_labels};
+use crate::cluster::dispatch::{Acknowledgement, Drain, InForce, assignment};
+use crate::cluster::plan::simulate_copies;
 use crate::objects::node::NodeDescription;
 use crate::objects::options::container::PRIVILEGED;
 use crate::objects::options::hooks::POST_START;
 use crate::objects::options::namespaces::{HOST, NETWORK, PID};
 use crate::objects::token::STACK;
 use crate::objects::{Cause, Stack};
-use crate::orchestrate::hindrance;
-use crate::plan::simulate_copies;
+use crate::tasks::orchestrate::hindrance;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{on_network, with_labels};
 
 /// As under Compose, it is not restarted after an exit.
 fn member(name: &str) -> ServiceSpec {
@@ -49,7 +47,7 @@ fn app() -> ServiceSpec {
 
 /// Three nodes, and the record of a project in which `app` may depend on `vpn`.
 fn project(condition: Option<Condition>) -> Bench {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let mut stack = Stack {
         name: "shop".to_owned(),
         ..Stack::default()
@@ -170,14 +168,6 @@ fn contradictions_are_refused() {
             .to_string()
             .contains("shares a namespace of vpn itself")
     );
-
-    let mut older = Bench::with_nodes(1);
-    let create = Command::CreateService {
-        spec: Box::new(app()),
-        credentials: None,
-    };
-    let error = older.write(|tx| control::run(tx, create, &Group::default()));
-    assert!(error.unwrap_err().to_string().contains("needs orchd 0.6.0"));
 }
 
 #[test]
@@ -357,7 +347,7 @@ fn sidecars_volume_is_in_one_group_with_its_owner_and_needs_it_fenced() {
     let app = with_labels(with_volume(app(), "data"), &[("orch.volumes", "move")]);
     let [vpn, app] = deploy(&mut bench, [vpn(), app]);
     // A lease is for the users of the group.
-    let group = crate::volume_binding::Group::of(&bench.state, [&"data".to_owned()]);
+    let group = crate::volumes::volume_binding::Group::of(&bench.state, [&"data".to_owned()]);
     assert!(group.users().iter().any(|user| user.service == vpn));
     let sidecar = bench.serving(&app);
     assert_eq!(bench.state.fencing_obstacle(&sidecar), None);

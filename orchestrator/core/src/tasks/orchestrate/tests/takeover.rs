@@ -1,11 +1,11 @@
 //! The order of an old task's exit and its replacement's start.
 
 use super::*;
-use crate::dispatch::{Finding, TaskReport};
-use crate::fixture::faults::with_volume;
+use crate::cluster::dispatch::{Finding, TaskReport};
 use crate::objects::Cause;
 use crate::objects::net::Protocol;
 use crate::objects::options::node::DRAIN_ORDER;
+use crate::testing::fixture::faults::with_volume;
 
 #[test]
 fn update_stops_a_task_only_when_its_replacement_has_its_image() {
@@ -171,7 +171,7 @@ fn rollback_cancels_the_replacements_of_tasks_that_have_to_leave_their_node() {
 
 #[test]
 fn task_that_ends_gets_no_second_successor_after_the_clock_was_set_back() {
-    let mut bench = Bench::with_nodes(1).upgraded();
+    let mut bench = Bench::with_nodes(1);
     let earlier = bench.now;
     bench.advance(60 * SECOND);
     let id = bench.create(with_volume(service_spec("db", 2), "data"));

@@ -106,7 +106,8 @@ fn failing_update_is_paused_continued_or_rolled_back_as_configured() {
         (FailureAction::Continue, UpdateState::Updating, "image:2"),
         (
             FailureAction::Rollback,
-            UpdateState::RollbackStarted,
+            // The old tasks have not stopped, because the new one was never prepared.
+            UpdateState::RollbackCompleted,
             "image:1",
         ),
     ] {
@@ -389,7 +390,7 @@ fn new_task_that_is_lost_and_never_restarted_is_a_failure_of_its_update() {
         bench.report(&old, TaskState::Shutdown);
         assert_eq!(bench.task(&new.id).desired, DesiredState::Running);
         let index = (0..3).find(|index| Some(bench.node(*index)) == new.node);
-        bench.find(index.unwrap(), crate::dispatch::Finding::HostGone);
+        bench.find(index.unwrap(), crate::cluster::dispatch::Finding::HostGone);
         bench.run_for(60);
         assert_eq!(update_state(&bench, &id), Some(end));
     }

@@ -1,12 +1,12 @@
 //! Tasks stay with their data, and a start on another copy is shown.
 
 use super::*;
-use crate::dispatch::Finding;
-use crate::fixture::faults::{with_mount, with_volume};
+use crate::cluster::dispatch::Finding;
 use crate::objects::mount::MountSource;
 use crate::objects::{HostVolumes, VolumeMark};
-use crate::volume_binding;
-use crate::volume_lifecycle::users_by_volume;
+use crate::testing::fixture::faults::{with_mount, with_volume};
+use crate::volumes::volume_binding;
+use crate::volumes::volume_lifecycle::users_by_volume;
 
 fn db(replicas: u64) -> ServiceSpec {
     with_volume(service_spec("db", replicas), "data")

@@ -1,9 +1,9 @@
 //! What a node does with the engine's volume before a task may use it.
 
 use super::*;
-use crate::agent::volume::{Admission, Found, Marker, admission};
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
 use crate::objects::volume::CopyStatus::{Adopted, New, Present, Recalled, Staged};
+use crate::tasks::agent::volume::{Admission, Found, Marker, admission};
 
 #[test]
 fn only_the_current_copy_is_used_and_no_other_one_is_overwritten() {

@@ -2,9 +2,9 @@
 
 use super::backups::with_backups;
 use super::*;
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
 use crate::objects::disk::{DiskState, DiskVolume};
-use crate::volume_lifecycle::RestoreRequest;
+use crate::volumes::volume_lifecycle::RestoreRequest;
 
 fn current(bench: &Bench) -> [CopyId; 2] {
     ["data", "wal"].map(|name| bench.volume(name).current.clone().unwrap().id)

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use super::backups::{save, with_backups};
 use super::*;
-use crate::dispatch::assignment;
-use crate::fixture::faults::with_mount;
-use crate::fixture::{on_network, underlay};
-use crate::ids::NetworkId;
-use crate::lease::{Fence, Renewal};
+use crate::base::ids::NetworkId;
+use crate::cluster::dispatch::assignment;
+use crate::monitoring::problems::{Kind, of_volume};
 use crate::objects::Node;
 use crate::objects::mount::MountSource;
 use crate::objects::node::{ManagerStatus, Role};
 use crate::objects::options::volumes::{BACKUP, RECOVER_AFTER, RECOVER_MAX_LOSS};
-use crate::problems::{Kind, of_volume};
-use crate::volume_binding::unavailability;
-use crate::volume_lifecycle::{LeaseTimer, RestoreRequest, grants, report};
+use crate::testing::fixture::faults::with_mount;
+use crate::testing::fixture::{on_network, underlay};
+use crate::volumes::lease::{Fence, Renewal};
+use crate::volumes::volume_binding::unavailability;
+use crate::volumes::volume_lifecycle::{LeaseTimer, RestoreRequest, grants, report};
 
 const LABELS: [(&str, &str); 2] = [(RECOVER_MAX_LOSS, "10m"), (RECOVER_AFTER, "1m")];
 
@@ -136,7 +136,7 @@ fn renewal_extends_the_lease_of_a_stopping_task_but_never_ends_its_silence() {
         Some(renewal.sent_at + Duration::from_secs(1)),
     );
     assert!(deadline(&task, expired) > valid);
-    task.desired = crate::task_state::DesiredState::Shutdown;
+    task.desired = crate::tasks::task_state::DesiredState::Shutdown;
     assert!(deadline(&task, valid) > valid);
     assert_eq!(deadline(&task, expired), expired);
 }
@@ -304,7 +304,7 @@ fn one_off_backup_to_another_repository_is_not_the_source_of_a_recovery() {
 fn finished_one_off_job_releases_its_volumes_which_stay_tracked() {
     let mut bench = Scene::new().bench;
     let labels = [
-        (crate::network::policy::ONE_OFF, "True"),
+        (crate::networking::network::policy::ONE_OFF, "True"),
         ("orch.volumes", "move"),
     ];
     let mut job = with_labels(service_spec("db-run-1", 1), &labels);
@@ -316,7 +316,7 @@ fn finished_one_off_job_releases_its_volumes_which_stay_tracked() {
     bench.copy_all();
     assert_eq!(bench.volume("scratch").users.len(), 1);
     let task = bench.tasks(&id).remove(0);
-    bench.report(&task, crate::task_state::TaskState::Complete);
+    bench.report(&task, crate::tasks::task_state::TaskState::Complete);
     bench.settle();
     assert!(bench.volume("scratch").users.is_empty());
 }
@@ -349,7 +349,9 @@ fn later_revocation_with_the_same_version_waits_a_whole_lease() {
     scene.wait(50);
     let now = scene.bench.now;
     scene.bench.change(|tx| {
-        crate::volume_lifecycle::leases::change_revocation(tx, "wal", |later| later.since = now);
+        crate::volumes::volume_lifecycle::leases::change_revocation(tx, "wal", |later| {
+            later.since = now
+        });
     });
     scene.wait(10);
     let has_expired = |name| scene.bench.volume(name).revocation().unwrap().has_expired;

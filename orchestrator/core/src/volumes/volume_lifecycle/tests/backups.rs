@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::*;
-use crate::agent::capture::{Provenance, has_room};
-use crate::dispatch::assignment;
+use crate::cluster::dispatch::assignment;
 use crate::objects::{Content, FileKind, FileSpec, Labels};
-use crate::volume_lifecycle::{RestoreRequest, backup_deadline, pause_warning};
+use crate::tasks::agent::capture::{Provenance, has_room};
+use crate::volumes::volume_lifecycle::{RestoreRequest, backup_deadline, pause_warning};
 
 const HOUR: u64 = 3600;
 
 pub(super) fn with_backups(labels: &[(&str, &str)]) -> (Bench, ServiceId) {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let secret = FileSpec {
         name: "offsite".to_owned(),
         labels: Labels::new(),
@@ -207,7 +207,7 @@ fn capture_is_kept_for_the_same_copy_and_a_backup_within_a_day_while_there_is_ro
     assert!(capture.is_useful(&volume, now));
     assert!(!capture.is_useful(&volume, tomorrow));
     let mut replaced = volume.clone();
-    replaced.current.as_mut().unwrap().id = crate::ids::CopyId::from_random(7);
+    replaced.current.as_mut().unwrap().id = crate::base::ids::CopyId::from_random(7);
     assert!(!capture.is_useful(&replaced, now));
     volume.backups.plan.as_mut().unwrap().next_at = tomorrow;
     assert!(!capture.is_useful(&volume, now));
@@ -231,7 +231,7 @@ fn worker_knows_when_its_backup_began() {
 fn running_backup_is_no_step_of_a_plan() {
     let (mut bench, _) = with_backups(&[]);
     bench.run_for(HOUR);
-    let plan = crate::plan::Plan::Lose(bench.node(2));
-    let forecast = crate::plan::foresee(&bench.usage(), bench.now, plan);
+    let plan = crate::cluster::plan::Plan::Lose(bench.node(2));
+    let forecast = crate::cluster::plan::foresee(&bench.usage(), bench.now, plan);
     assert_eq!(forecast.unwrap().steps, []);
 }

@@ -2,10 +2,10 @@
 
 use super::restores::Site;
 use super::*;
+use crate::monitoring::problems::Kind;
 use crate::objects::backups::Purpose;
 use crate::objects::operation::Goal;
 use crate::objects::options::volumes::{CONSISTENCY, VERIFY};
-use crate::problems::Kind;
 
 #[test]
 fn new_schedule_saves_all_volumes_at_once_unless_that_stops_the_task() {

@@ -12,7 +12,8 @@ fn assert_move_keeps_its_replacement(bench: &mut Bench, id: &ServiceId) {
         phase: operation.phase,
         event: OperationEvent::Progress(Progress::default()),
     };
-    bench.change(|tx| crate::volume_lifecycle::report(tx, &operation.worker, vec![report]));
+    bench
+        .change(|tx| crate::volumes::volume_lifecycle::report(tx, &operation.worker, vec![report]));
     assert!((0..10).any(|_| bench.step().is_empty()), "never settles");
     assert_eq!(bench.operation().phase, Phase::Preparing);
     assert_eq!(bench.wanted(id).len(), 2);
@@ -36,7 +37,7 @@ fn move_keeps_its_replacement_after_a_failed_update() {
 
 #[test]
 fn move_keeps_its_replacement_after_the_clock_was_set_back() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let right_time = bench.now;
     bench.run_for(7200);
     let id = bench.create(without_restarts(db("move")));
@@ -52,7 +53,7 @@ fn move_keeps_its_replacement_after_the_clock_was_set_back() {
 
 #[test]
 fn earlier_failure_on_the_target_aborts_no_move_after_the_clock_was_set_back() {
-    let mut bench = Bench::with_nodes(2).upgraded();
+    let mut bench = Bench::with_nodes(2);
     let right_time = bench.now;
     bench.run_for(7200);
     let id = bench.create(db("move"));

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::agent::holder::volumes_to_hold;
-use crate::dispatch::assignment;
+use crate::cluster::dispatch::assignment;
 use crate::objects::sleep::SleepGroup;
+use crate::tasks::agent::holder::volumes_to_hold;
 
 fn sleeper(policy: &str) -> (Bench, ServiceId) {
     let (mut bench, id) = Bench::tracking(with_labels(db(policy), &[("orch.sleep.after", "1h")]));

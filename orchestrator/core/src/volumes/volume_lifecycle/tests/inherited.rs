@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::restores::Site;
 use super::*;
-use crate::ids::ClusterId;
-use crate::snapshots::host;
-use crate::volume_lifecycle::inherited::{Selection, removable};
+use crate::base::ids::ClusterId;
+use crate::volumes::snapshots::host;
+use crate::volumes::volume_lifecycle::inherited::{Selection, removable};
 
 /// Each snapshot is followed by its receipt.
 const OLDER: &str = "00000000";

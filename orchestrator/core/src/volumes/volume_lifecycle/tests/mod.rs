@@ -22,17 +22,17 @@ mod waiting;
 
 use std::sync::Arc;
 
-use crate::consensus::Group;
+use crate::base::ids::{NodeId, ServiceId};
+use crate::cluster::consensus::Group;
+use crate::cluster::dispatch::Finding;
 use crate::control::{self, Command, ControlError, VolumeCommand};
-use crate::dispatch::Finding;
-use crate::fixture::faults::with_volume;
-use crate::fixture::{Bench, service_spec, with_labels};
-use crate::ids::{NodeId, ServiceId};
 use crate::objects::node::Availability;
 use crate::objects::operation::{CopyEvent, OperationEvent, Phase, Progress, VolumeReport};
 use crate::objects::volume::Fate;
 use crate::objects::{HostVolumes, Operation, ServiceSpec, Volume};
-use crate::task_state::TaskState;
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::faults::with_volume;
+use crate::testing::fixture::{Bench, service_spec, with_labels};
 
 const DAY: u64 = 24 * 3600;
 
@@ -56,7 +56,7 @@ impl Bench {
         let mut version = 0;
         while std::mem::replace(&mut version, self.state.version()) != self.state.version() {
             self.change(skip_first_backups);
-            self.change(crate::plan::simulate_copies);
+            self.change(crate::cluster::plan::simulate_copies);
             self.settle();
         }
     }

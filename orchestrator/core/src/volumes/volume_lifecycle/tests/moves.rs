@@ -6,13 +6,13 @@ use orch_common::labels::files::FILES;
 use orch_units::Digest;
 
 use super::*;
+use crate::cluster::plan::{Plan, foresee};
 use crate::objects::mount::MountSource;
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateState};
 use crate::objects::task::{RestartCondition, RestartPolicy};
-use crate::objects::{Takeover, Task};
-use crate::orchestrate::drain_progress;
-use crate::plan::{Plan, foresee};
-use crate::volume_binding;
+use crate::objects::{Reason, Task};
+use crate::tasks::orchestrate::drain_progress;
+use crate::volumes::volume_binding;
 
 fn fail(bench: &mut Bench) {
     bench.tell(OperationEvent::Failed("no space".to_owned()));
@@ -103,7 +103,7 @@ fn failure_in_any_phase_leaves_the_task_running_on_the_source_and_tries_another_
             phase: Phase::Finishing,
             event,
         };
-        bench.change(|tx| crate::volume_lifecycle::report(tx, &failed.worker, vec![late]));
+        bench.change(|tx| crate::volumes::volume_lifecycle::report(tx, &failed.worker, vec![late]));
         assert_ne!(bench.operation().worker, failed.worker);
         assert_eq!(bench.owner("data"), Some(bench.node(0)));
         bench.copy_all();
@@ -205,7 +205,7 @@ fn services_that_share_volumes_or_a_group_move_together() {
 
 #[test]
 fn replicas_move_one_at_a_time_and_the_others_keep_running() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let pause = |bench: &mut Bench, availability| {
         (1..3).for_each(|index| bench.update_node(index, |spec| spec.availability = availability));
     };
@@ -353,7 +353,7 @@ fn rollback_during_a_move_never_starts_the_bad_spec_on_the_moved_data() {
         tasks.retain(|task| task.owner == old.owner);
         tasks
     };
-    let is_bad_move = |task: &Arc<Task>| is_bad(task) && task.takeover == Some(Takeover::Move);
+    let is_bad_move = |task: &Arc<Task>| is_bad(task) && task.takeover() == Some(Reason::Move);
     assert!(in_slot(bench.wanted(&id)).iter().any(is_bad_move));
 
     let version = bench.service(&id).meta.version;
@@ -415,7 +415,7 @@ fn files_that_a_drained_task_writes_as_it_stops_move_before_the_next_one_starts(
     if let MountSource::Volume { labels, .. } = &mut spec.task.container.mounts[0].source {
         labels.insert(FILES.to_owned(), Digest::LOWEST.to_string());
     }
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let id = bench.create(service_spec("db", 1));
     // A user would have to push the files first.
     let mut service = bench.service(&id);
@@ -458,7 +458,7 @@ fn replicas_are_restored_on_different_nodes_even_if_one_is_busier() {
     set_others(&mut bench, Availability::Active);
     bench.lose(0);
 
-    let request = |name: &str| crate::volume_lifecycle::RestoreRequest {
+    let request = |name: &str| crate::volumes::volume_lifecycle::RestoreRequest {
         name: name.to_owned(),
         ..Default::default()
     };

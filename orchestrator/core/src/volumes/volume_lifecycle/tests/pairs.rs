@@ -84,7 +84,7 @@ impl Bench {
                 Some((_, Phase::Preparing | Phase::Finishing)) => self.finish_phase(),
                 Some(_) => self.run_for(1),
                 None => {
-                    self.change(crate::plan::simulate_copies);
+                    self.change(crate::cluster::plan::simulate_copies);
                     self.run_for(10);
                 }
             }
@@ -200,7 +200,7 @@ fn restore_takes_over_from_a_backup_whose_node_has_just_died() {
     bench.find(0, Finding::HostGone);
     assert_eq!(bench.operation().kind(), OperationKind::Backup);
     assert_eq!(
-        crate::volume_lifecycle::recovery::lost_volumes(&bench.state).len(),
+        crate::volumes::volume_lifecycle::recovery::lost_volumes(&bench.state).len(),
         2
     );
     bench.begin(&id, Restore).unwrap();
@@ -209,7 +209,7 @@ fn restore_takes_over_from_a_backup_whose_node_has_just_died() {
 
 #[test]
 fn drain_tries_every_target_before_it_returns_to_one_that_has_failed() {
-    let mut bench = Bench::with_nodes(4).upgraded();
+    let mut bench = Bench::with_nodes(4);
     bench.create(db("move"));
     bench.copy_all();
     bench.drain(0);

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::agent::deletion::{Case, Evidence, Verdict, decide};
-use crate::agent::{self, Step};
-use crate::dispatch::TaskReport;
-use crate::ids::CopyId;
+use crate::base::ids::CopyId;
+use crate::base::time::Timestamp;
+use crate::cluster::dispatch::TaskReport;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume, StagingSource};
 use crate::objects::service::ServiceMode;
 use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::volume::CopyStatus;
 use crate::store::{State, UNKNOWN_VERSIONS};
-use crate::time::Timestamp;
+use crate::tasks::agent::deletion::{Case, Evidence, Verdict, decide};
+use crate::tasks::agent::{self, Step};
 
 pub(super) const NOON: Timestamp = Timestamp::from_nanos(12 * 3600 * 1_000_000_000);
 
@@ -61,7 +61,8 @@ impl Bench {
     }
 
     pub(super) fn problem(&self) -> String {
-        crate::volume_binding::unavailability(&self.state, &self.volume("data")).unwrap_or_default()
+        crate::volumes::volume_binding::unavailability(&self.state, &self.volume("data"))
+            .unwrap_or_default()
     }
 
     pub(super) fn adopt(&mut self, index: usize) {
@@ -261,7 +262,7 @@ fn new_cluster_waits_for_the_newest_copy_with_the_label_and_with_the_default() {
         .iter()
         .flat_map(|s| releases.map(|r| (s, r)))
     {
-        let mut bench = Bench::with_nodes(3).upgraded();
+        let mut bench = Bench::with_nodes(3);
         super::waiting::set_default(&mut bench, "move");
         bench.report_disk(0, Some(&release(&source)));
         let id = bench.create(spec.clone());
@@ -283,7 +284,7 @@ fn unrelated_copies_need_a_choice_and_prefer_takes_what_there_is() {
         id: CopyId::from_random(7),
         ..in_state(&source, DiskState::Active)
     };
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     bench.report_disks([None, Some(&target), Some(&unrelated)]);
     let id = bench.create(db("wait"));
     bench.run_for(60);
@@ -295,7 +296,7 @@ fn unrelated_copies_need_a_choice_and_prefer_takes_what_there_is() {
     assert_eq!(bench.on_disk().id, unrelated.id);
     assert!(bench.on_disk().supersedes(&target.id, target.generation()));
 
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     bench.report_disk(2, Some(&source));
     let id = bench.create(db("prefer"));
     bench.run_for(60);
@@ -379,9 +380,9 @@ fn refused_deletion_keeps_a_copy_listed_and_a_real_one_does_not_list_it_again() 
             event,
         });
         let node = bench.node(0);
-        bench.change(|tx| crate::volume_lifecycle::report(tx, &node, reports.collect()));
+        bench.change(|tx| crate::volumes::volume_lifecycle::report(tx, &node, reports.collect()));
         bench.settle();
-        let seen = crate::volume_binding::sightings(&bench.state, "data").len();
+        let seen = crate::volumes::volume_binding::sightings(&bench.state, "data").len();
         assert_eq!(
             (bench.volume("data").old_copies.len(), seen),
             (count, count)
@@ -433,7 +434,7 @@ fn task_that_an_update_has_replaced_since_the_backup_is_replaced_whatever_its_po
 #[test]
 fn old_copies_of_a_volume_without_a_record_can_be_removed() {
     let Moved { source, target, .. } = moved();
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     bench.report_disks([Some(&source), Some(&target), None]);
     let removal = VolumeCommand::RemoveOldCopies("data".to_owned());
     bench.command(removal).unwrap();

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use super::backups::with_backups;
 use super::rebuild::{Moved, NOON, in_state, moved};
 use super::*;
+use crate::base::time::Timestamp;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume};
 use crate::objects::service::ServiceMode;
 use crate::objects::task::{RestartCondition, RestartPolicy};
-use crate::time::Timestamp;
-use crate::volume_lifecycle::RestoreRequest;
-use crate::volume_lifecycle::recovery::{Source, best_sources, blocker, lost_volumes};
+use crate::volumes::volume_lifecycle::RestoreRequest;
+use crate::volumes::volume_lifecycle::recovery::{Source, best_sources, blocker, lost_volumes};
 
 #[test]
 fn recovery_takes_the_newer_of_a_moves_source_and_the_snapshot_but_no_replaced_copy() {

@@ -3,8 +3,8 @@
 use super::backups::with_backups;
 use super::*;
 use crate::control::{AddressCommand, BackupCommand, Successor};
-use crate::fixture::{init, underlay};
-use crate::http::certificates;
+use crate::monitoring::problems;
+use crate::networking::http::certificates;
 use crate::objects::backup_schedule::BackupSettings;
 use crate::objects::cluster::ExternalCa;
 use crate::objects::floating::Announce;
@@ -14,9 +14,9 @@ use crate::objects::options::cron::CRON;
 use crate::objects::options::sleep::AFTER;
 use crate::objects::service::ServiceMode;
 use crate::objects::{Cluster, Content, Level, Node};
-use crate::problems;
-use crate::volume_lifecycle::RestoreRequest;
-use crate::volume_lifecycle::recovery::{Source, best_sources, lost_volumes};
+use crate::testing::fixture::{init, underlay};
+use crate::volumes::volume_lifecycle::RestoreRequest;
+use crate::volumes::volume_lifecycle::recovery::{Source, best_sources, lost_volumes};
 
 fn run(bench: &mut Bench, command: Command) -> Result<(), ControlError> {
     bench.write(|tx| control::run(tx, command, &Group::default()))?;
@@ -81,7 +81,7 @@ fn services_of_every_kind_stay_stopped_until_they_are_started() {
 
 #[test]
 fn rehearsal_of_an_older_cluster_has_nothing_that_leads_to_it() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let commands = [
         Command::Address(AddressCommand::Create {
             address: underlay(50),
@@ -98,11 +98,11 @@ fn rehearsal_of_an_older_cluster_has_nothing_that_leads_to_it() {
         run(&mut bench, command).unwrap();
     }
     for mut node in Vec::from_iter(bench.state.nodes().map(|node| Node::clone(node))) {
-        node.description.as_mut().unwrap().level = Level::FIFTH;
+        node.description.as_mut().unwrap().level = Level::PREVIOUS;
         bench.change(|tx| tx.put(node));
     }
     let mut original = Cluster::clone(bench.state.cluster().unwrap());
-    original.level = Level::FIFTH;
+    original.level = Level::PREVIOUS;
     original.spec.external_cas.push(ExternalCa {
         url: "https://ca.example".to_owned(),
         certificate_pem: None,

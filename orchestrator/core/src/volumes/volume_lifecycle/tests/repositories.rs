@@ -4,7 +4,7 @@ use super::backups::{save, with_backups};
 use super::*;
 use crate::objects::operation::Work;
 use crate::objects::{Content, FileKind, FileSpec, Labels};
-use crate::volume_lifecycle::RestoreRequest;
+use crate::volumes::volume_lifecycle::RestoreRequest;
 
 impl Bench {
     /// Creates a secret, in place of any other one with that name.

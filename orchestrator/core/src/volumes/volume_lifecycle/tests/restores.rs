@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::monitoring::problems::{Kind, of_volume};
 use crate::objects::operation::{Goal, Request, RestoreRequest, Work};
 use crate::objects::options::volumes::{BACKUP, KEEP, REPOSITORY};
 use crate::objects::{Content, FileKind, FileSpec, Labels};
-use crate::problems::{Kind, of_volume};
-use crate::snapshots::{self, Catalog, Listed, Retention, Upload, Viewpoint};
 use crate::store::State;
-use crate::volume_lifecycle::defaults::{self, Contents};
-use crate::volume_lifecycle::recovery_plan::Plan;
-use crate::volume_lifecycle::{read_repository, report};
+use crate::volumes::snapshots::{self, Catalog, Listed, Retention, Upload, Viewpoint};
+use crate::volumes::volume_lifecycle::defaults::{self, Contents};
+use crate::volumes::volume_lifecycle::recovery_plan::Plan;
+use crate::volumes::volume_lifecycle::{read_repository, report};
 
 /// A cluster, and the repository of its secret `offsite`.
 pub(super) struct Site {
@@ -21,7 +21,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new() -> Self {
-        let mut bench = Bench::with_nodes(3).upgraded();
+        let mut bench = Bench::with_nodes(3);
         for name in ["offsite", "archive"] {
             let secret = FileSpec {
                 name: name.to_owned(),
@@ -226,7 +226,7 @@ impl Site {
     fn expired(&self, name: &str) -> usize {
         let (catalog, cluster) = (self.catalog(), self.bench.state.cluster().unwrap());
         let retention = Retention {
-            operation: crate::ids::CopyId::from_random(0),
+            operation: crate::base::ids::CopyId::from_random(0),
             rules: [("last".to_owned(), 1)].into(),
             latest: catalog.of(name).last().unwrap().id.clone(),
             now: self.bench.now,
@@ -288,7 +288,7 @@ fn restore_holds_up_only_the_retention_of_its_volume_and_a_prune_of_its_reposito
     let mut site = database();
     site.restore("data", None);
     let (state, node) = (&site.bench.state, site.bench.operation().worker.clone());
-    let assignment = crate::dispatch::assignment(state, &node).unwrap();
+    let assignment = crate::cluster::dispatch::assignment(state, &node).unwrap();
     for (volume, secret, expected) in [
         ("data", None, true),
         ("other", None, false),

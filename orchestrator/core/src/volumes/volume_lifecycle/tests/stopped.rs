@@ -15,7 +15,7 @@ fn stopped_with_files(replicas: u64) -> (Bench, usize) {
     if let MountSource::Volume { labels, .. } = &mut spec.task.container.mounts[0].source {
         labels.insert(FILES.to_owned(), Digest::LOWEST.to_string());
     }
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let id = bench.create(service_spec("db", 0));
     let mut deploy = |spec: &ServiceSpec| {
         // A user would have to push the files first.

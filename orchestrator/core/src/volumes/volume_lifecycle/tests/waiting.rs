@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder};
-use crate::orchestrate::hindrance;
-use crate::volume_lifecycle::{Departure, left_behind};
+use crate::tasks::orchestrate::hindrance;
+use crate::volumes::volume_lifecycle::{Departure, left_behind};
 
 pub(super) fn set_default(bench: &mut Bench, policy: &str) {
     let mut cluster = crate::objects::Cluster::clone(bench.state.cluster().unwrap());
@@ -120,7 +120,7 @@ fn missing_data_keeps_the_task_pending_until_a_user_gives_it_up() {
             event,
         },
     );
-    bench.change(|tx| crate::volume_lifecycle::report(tx, &node, vec![report]));
+    bench.change(|tx| crate::volumes::volume_lifecycle::report(tx, &node, vec![report]));
     bench.settle();
     bench.scale(&id, 1);
     bench.run_for(60);
@@ -131,7 +131,7 @@ fn missing_data_keeps_the_task_pending_until_a_user_gives_it_up() {
 
 #[test]
 fn name_on_several_nodes_needs_a_choice() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     bench.has_volume(1, "data");
     bench.has_volume(2, "data");
     let id = bench.create(db("wait"));
@@ -153,7 +153,7 @@ fn name_on_several_nodes_needs_a_choice() {
 
 #[test]
 fn default_applies_only_where_it_is_possible_and_restarts_nothing() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let mut global = with_volume(service_spec("global", 1), "everywhere");
     global.mode = ServiceMode::Global;
     let mut eager = with_volume(service_spec("eager", 1), "eager");
@@ -193,7 +193,7 @@ fn default_applies_only_where_it_is_possible_and_restarts_nothing() {
 
 #[test]
 fn new_volume_is_not_tied_to_a_node_that_rejects_its_first_task() {
-    let mut bench = Bench::with_nodes(3).upgraded();
+    let mut bench = Bench::with_nodes(3);
     let id = bench.create(db("wait"));
     let first = Arc::clone(&bench.wanted(&id)[0]);
     bench.report(&first, TaskState::Rejected);

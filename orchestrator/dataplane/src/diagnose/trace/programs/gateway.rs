@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use orch_core::network::{Family, Frontend, Pool, Protocol, Subnet, Vni};
+use orch_core::networking::network::{Family, Frontend, Pool, Protocol, Subnet, Vni};
 use orch_ebpf_common::DropReason;
 use orch_ebpf_common::dns::CHALLENGE_PORT;
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use orch_core::network::{Family, Pool};
+use orch_core::networking::network::{Family, Pool};
 
 use super::{Decision, Entry};
 

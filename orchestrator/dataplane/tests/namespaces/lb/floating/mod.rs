@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Instant;
 
-use orch_core::network::{Algorithm, Protocol};
+use orch_core::networking::network::{Algorithm, Protocol};
 use orch_core::objects::encryption::Encryption;
 use orch_core::objects::floating::Claim;
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use aya::maps::{HashMap, Map, MapData};
 use nix::sys::socket::{setsockopt, sockopt::Linger};
-use orch_core::network::Protocol;
+use orch_core::networking::network::Protocol;
 use orch_ebpf_common::{Flow, FlowKey};
 
 use super::announce;

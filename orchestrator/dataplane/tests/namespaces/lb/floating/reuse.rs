@@ -13,7 +13,7 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, sendto, socket,
 };
 use nix::unistd::Pid;
-use orch_core::network::{Algorithm, Protocol};
+use orch_core::networking::network::{Algorithm, Protocol};
 use orch_ebpf_common::Floating;
 use orch_ebpf_common::headers::TcpHeader;
 

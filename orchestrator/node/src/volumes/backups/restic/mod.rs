@@ -18,9 +18,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Repository;
-pub use orch_core::snapshots::Listed;
-use orch_core::time::Timestamp;
+pub use orch_core::volumes::snapshots::Listed;
 use tokio::time::{Instant, sleep};
 
 pub use self::listing::Listing;
@@ -28,9 +28,9 @@ use self::output::Exit;
 pub use self::process::Timeouts;
 use self::process::{Progress, Run};
 use self::retries::MAX_RETRY_DELAY;
-use super::programs::{OLDEST_RESTIC, Version};
-use super::sandbox::{self, View};
 use crate::options::Options;
+use crate::volumes::programs::{OLDEST_RESTIC, Version};
+use crate::volumes::sandbox::{self, View};
 
 const FIRST_WITH_SPARSE: Version = Version::new(0, 15);
 /// How long a backup waits for a lock. A lock of a dead process is stale after 30 minutes.

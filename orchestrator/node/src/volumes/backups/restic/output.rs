@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use orch_core::time::Timestamp;
+use orch_core::base::time::Timestamp;
 use serde::Deserialize;
 
 use super::contents::Contents;

@@ -3,12 +3,12 @@
 use std::time::{Instant, SystemTime};
 
 use anyhow::Context as _;
-use orch_core::agent::capture::Provenance;
+use orch_core::tasks::agent::capture::Provenance;
 
 use super::{Copier, Fault};
-use crate::volumes::captures::Capture;
-use crate::volumes::mirror;
-use crate::volumes::protocol::{Mode, Survey};
+use crate::volumes::backups::captures::Capture;
+use crate::volumes::backups::mirror;
+use crate::volumes::transfer::protocol::{Mode, Survey};
 
 impl Copier {
     /// Like [`Self::transfer`]. The survey has suspects, or the capture is empty.

@@ -5,10 +5,11 @@ use anyhow::{Context as _, anyhow};
 use orch_core::objects::Content;
 
 use super::{Copier, Fault};
-use crate::volumes::digest::{self, Digest};
-use crate::volumes::protocol::{Action, Mode};
-use crate::volumes::unverified::Comparison;
-use crate::volumes::{on_disk, suspects};
+use crate::volumes::on_disk;
+use crate::volumes::transfer::digest::{self, Digest};
+use crate::volumes::transfer::protocol::{Action, Mode};
+use crate::volumes::transfer::suspects;
+use crate::volumes::transfer::unverified::Comparison;
 
 /// Paths in one request, which must stay below the limit of a message.
 const BATCH: usize = 20_000;

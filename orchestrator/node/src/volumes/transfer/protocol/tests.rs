@@ -1,4 +1,4 @@
-//! The options of both ends with the real rsync, and the messages of 0.4.0.
+//! The options of both ends with the real rsync, and the messages for 0.6.0.
 
 use std::fs::{self, File};
 use std::os::fd::OwnedFd;
@@ -9,7 +9,7 @@ use std::process::Command;
 
 use super::*;
 use crate::volumes::layout::DATA;
-use crate::volumes::suspects;
+use crate::volumes::transfer::suspects;
 
 /// Where `cargo xtask setup` unpacks Debian 12's original rsync.
 const OLD_RSYNC: &str = "/var/cache/orchd-lab/rsync/bookworm/usr/bin";
@@ -119,17 +119,28 @@ fn new_holes_arrive_unless_the_receiver_is_old() {
 }
 
 #[test]
-fn survey_of_the_fourth_release_promises_no_digests_and_no_root_ids() {
-    let released = serde_json::json!({
-        "token": 1,
-        "fingerprint": Fingerprint::default(),
-        "usage": Usage::default(),
-        "suspects": null,
-        "is_incremental": true,
-        "labels": {},
-        "root_group": 0,
-    });
-    let survey: Survey =
-        rmp_serde::from_slice(&rmp_serde::to_vec_named(&released).unwrap()).unwrap();
-    assert!(!survey.has_digests && survey.root_ids.is_none());
+fn survey_has_what_a_target_with_0_6_0_needs_to_verify_its_copy() {
+    #[derive(Deserialize)]
+    struct Released {
+        root_group: u32,
+        root_ids: Option<RootIds>,
+        has_digests: bool,
+    }
+    let survey = Survey {
+        token: 1,
+        fingerprint: Fingerprint::default(),
+        usage: Usage::default(),
+        suspects: None,
+        is_incremental: true,
+        labels: Labels::new(),
+        root_ids: RootIds { user: 7, group: 8 },
+        root_group: 0,
+        has_digests: true,
+    };
+    let bytes = rmp_serde::to_vec_named(&survey).unwrap();
+    let read: Released = rmp_serde::from_slice(&bytes).unwrap();
+    assert!(read.has_digests && read.root_group == 0);
+    assert_eq!(read.root_ids, Some(survey.root_ids));
+    let own: Survey = rmp_serde::from_slice(&bytes).unwrap();
+    assert_eq!(own.root_ids, survey.root_ids);
 }

@@ -1,7 +1,7 @@
 //! Checks the ports before `node add` changes anything, and the nodes afterwards.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::{join_all, try_join_all};
@@ -11,6 +11,7 @@ use orch_common::address::is_public;
 use super::server::{Port, Server};
 use crate::client::Client;
 use crate::output;
+use crate::poll::poll_until;
 use crate::provision::{Action, Cluster, Host, MANAGER_PORT, Step, encrypting_commands};
 
 /// How the name of a check of `doctor` begins. The peer's address follows.
@@ -21,13 +22,7 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// Repeats an attempt until it succeeds. After `limit`, returns its error.
 pub async fn eventually<T>(limit: Duration, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let start = Instant::now();
-    loop {
-        match attempt().await {
-            Err(_) if start.elapsed() < limit => tokio::time::sleep(POLL).await,
-            outcome => return outcome,
-        }
-    }
+    poll_until(POLL, limit, || attempt(), Result::is_ok).await
 }
 
 /// The managers, present and planned, that a host cannot reach, with advice. A manager whose
@@ -153,25 +148,17 @@ struct Examiner<'a> {
 
 impl Examiner<'_> {
     async fn settled(&self, cluster: &Cluster) -> Findings {
-        let start = Instant::now();
-        loop {
-            let found = match self
-                .client
-                .get_orch("/doctor")
-                .json::<Vec<CheckResult>>()
-                .await
-            {
+        let examine = || async {
+            let checks = self.client.get_orch("/doctor").json::<Vec<CheckResult>>();
+            match checks.await {
                 Ok(checks) => self.judge(&checks, cluster),
                 Err(error) => Findings {
                     failures: vec![error.to_string()],
                     ..Findings::default()
                 },
-            };
-            if found.failures.is_empty() || start.elapsed() > SETTLING {
-                return found;
             }
-            tokio::time::sleep(POLL).await;
-        }
+        };
+        poll_until(POLL, SETTLING, examine, |found| found.failures.is_empty()).await
     }
 
     fn judge(&self, checks: &[CheckResult], cluster: &Cluster) -> Findings {

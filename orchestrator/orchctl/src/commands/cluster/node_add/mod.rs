@@ -13,12 +13,15 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use futures_util::future::join_all;
 use jiff::Timestamp;
 
 use crate::args::{ConnectionFlags, NodeAdd};
 use crate::client::{Client, with_causes};
 use crate::commands::{backup, fail_with};
-use crate::provision::{self, Action, Cluster, Deb, Encryption, Host, Membership, Request, Step};
+use crate::provision::{
+    self, Action, Cluster, Deb, Encryption, Host, Membership, Pace, Request, Role, Step, Version,
+};
 use crate::{input, output};
 use release::Release;
 use server::Server;
@@ -36,6 +39,7 @@ struct Survey {
 
 pub async fn run(flags: &ConnectionFlags, args: &NodeAdd) -> Result<()> {
     let mut request = Request {
+        orchctl: Version::parse(env!("CARGO_PKG_VERSION")).unwrap_or_default(),
         packages: packages(&args.package)?,
         upgrade: args.upgrade,
         as_managers: args.manager,
@@ -83,15 +87,12 @@ pub async fn run(flags: &ConnectionFlags, args: &NodeAdd) -> Result<()> {
             refusal(vec![with_causes(error.as_ref()), advice.to_owned()])
         })?;
     }
-    survey
-        .follow(&steps, &request, args.yes)
-        .await
-        .map_err(|error| {
-            anyhow!(
-                "{}\nRun the command again to continue from here.",
-                with_causes(error.as_ref())
-            )
-        })
+    survey.follow(&steps, &request).await.map_err(|error| {
+        anyhow!(
+            "{}\nRun the command again to continue from here.",
+            with_causes(error.as_ref())
+        )
+    })
 }
 
 /// The typed packages, or else those of orchctl's own version in the usual directories.
@@ -130,15 +131,13 @@ fn missing_packages(release: &Release, hosts: &[Host], request: &Request) -> Vec
 
 fn installs(steps: &[Step], wanted: &Deb) -> bool {
     steps.iter().any(|(_, action)| {
-        matches!(action, Action::Install(package) | Action::Upgrade { package, .. }
+        matches!(action, Action::Install(package) | Action::Upgrade(package)
             if package == wanted)
     })
 }
 
-fn has_upgrades(steps: &[Step]) -> bool {
-    steps
-        .iter()
-        .any(|(_, action)| matches!(action, Action::Upgrade { .. }))
+fn is_upgrade((_, action): &Step) -> bool {
+    matches!(action, Action::Upgrade(_))
 }
 
 impl Survey {
@@ -158,9 +157,14 @@ impl Survey {
                 Err(error) => failures.push(with_causes(error.as_ref())),
             }
         }
+        if args.upgrade && !failures.is_empty() {
+            failures.push(
+                "If a node is down, leave it out, and upgrade it when it is back.".to_owned(),
+            );
+        }
         fail_with(failures)?;
-        let manager = target.client.as_ref().unwrap_or(&servers[0].client).clone();
-        let cluster = if target.client.is_some() {
+        let mut manager = target.client.as_ref().unwrap_or(&servers[0].client).clone();
+        let mut cluster = if target.client.is_some() {
             target::read_with_networks(&manager).await?
         } else if matches!(hosts[0].membership, Membership::Node(_)) {
             let advice = "without a context, the first host must be a manager or in no cluster";
@@ -168,6 +172,10 @@ impl Survey {
         } else {
             Cluster::default()
         };
+        if let Some(server) = target::upgraded_manager(&manager, &servers, &hosts, &cluster).await {
+            manager = server.client.clone();
+            cluster = target::read_with_networks(&manager).await?;
+        }
         addresses::choose(
             &servers,
             &mut hosts,
@@ -228,9 +236,17 @@ impl Survey {
             let name = release::package_name(&package.architecture);
             lines.push(format!("download and verify {name}"));
         }
-        lines.extend(
-            has_upgrades(steps).then(|| "back up the cluster into this directory".to_owned()),
-        );
+        if self.backs_up(steps) {
+            lines.push("back up the cluster into this directory".to_owned());
+        } else if steps.iter().any(is_upgrade) {
+            output::warn_once(
+                "a manager already has the new version, so no backup is taken: keep the one from \
+                 before the upgrade",
+            );
+        }
+        if Pace::of(&self.cluster) == Pace::Together && steps.iter().any(is_upgrade) {
+            lines.push("upgrade all nodes together, because some are too old to wait:".to_owned());
+        }
         lines.extend(
             steps
                 .iter()
@@ -266,23 +282,41 @@ impl Survey {
         Ok(())
     }
 
-    async fn follow(self, steps: &[Step], request: &Request, is_agreed: bool) -> Result<()> {
-        let manager = &self.manager;
-        if has_upgrades(steps) {
+    fn backs_up(&self, steps: &[Step]) -> bool {
+        steps.iter().any(|(_, action)| {
+            matches!(action, Action::Upgrade(package)
+                if provision::can_back_up(&self.cluster, package))
+        })
+    }
+
+    async fn follow(mut self, steps: &[Step], request: &Request) -> Result<()> {
+        if self.backs_up(steps) {
             let file = Timestamp::now()
                 .strftime("orchd-%Y%m%d-%H%M%S.backup")
                 .to_string();
-            backup::make(manager, false, Path::new(&file)).await?;
+            backup::make(&self.manager, false, Path::new(&file)).await?;
         }
-        for (number, (index, action)) in (1..).zip(steps) {
-            let host = &self.hosts[*index];
-            if matches!(action, Action::Upgrade { is_last: true, .. }) && !is_agreed {
-                confirm_last(&host.hostname)?;
+        let pace = Pace::of(&self.cluster);
+        let mut number = 0;
+        for group in steps.chunk_by(|a, b| pace == Pace::Together && is_upgrade(a) && is_upgrade(b))
+        {
+            let performed = (number + 1..)
+                .zip(group)
+                .map(|(number, step)| self.perform(step, number, steps.len()));
+            // A failure on one host must not interrupt apt on the others.
+            let failures = join_all(performed)
+                .await
+                .into_iter()
+                .filter_map(Result::err);
+            fail_with(failures.map(|error| with_causes(error.as_ref())).collect())?;
+            number += group.len();
+            // An older manager stops following the log as soon as an upgraded one leads.
+            for (index, _) in group.iter().filter(|step| is_upgrade(step)) {
+                let node = self.cluster.member(&self.hosts[*index]);
+                if node.is_some_and(|node| node.role != Role::Worker) {
+                    self.manager = self.servers[*index].client.clone();
+                }
             }
-            let line = provision::describe(host, action);
-            output::report(&format!("[{number}/{}] {line}\n", steps.len()))?;
-            let done = steps::perform(manager, &self.servers[*index], action).await;
-            done.with_context(|| format!("Step {number} failed on {}", host.hostname))?;
             // The firewalls come first, and their ports could not be checked until now.
             let opens = |(_, action): &Step| matches!(action, Action::OpenFirewall(_));
             if number == steps.partition_point(opens) {
@@ -290,6 +324,21 @@ impl Survey {
             }
         }
         self.finish(request).await
+    }
+
+    async fn perform(&self, step: &Step, number: usize, count: usize) -> Result<()> {
+        let (index, action) = step;
+        let (host, server) = (&self.hosts[*index], &self.servers[*index]);
+        let line = provision::describe(host, action);
+        output::report(&format!("[{number}/{count}] {line}\n"))?;
+        let performed = async {
+            if is_upgrade(step) && Pace::of(&self.cluster) == Pace::OneByOne {
+                steps::await_quorum(&self.manager, server).await?;
+            }
+            steps::perform(&self.manager, server, action).await
+        };
+        let failed = || format!("Step {number} failed on {}", host.hostname);
+        performed.await.with_context(failed)
     }
 
     async fn finish(mut self, request: &Request) -> Result<()> {
@@ -313,21 +362,12 @@ impl Survey {
         for advice in provision::next_steps(&self.cluster, &cluster) {
             output::diagnostic(&advice);
         }
+        if let Some(rest) = provision::unfinished_upgrade(&cluster, request.orchctl) {
+            return Ok(output::line(&rest)?);
+        }
         let (nodes, managers) = (cluster.nodes.len(), cluster.managers().count());
         Ok(output::line(&format!(
             "The cluster is ready. Nodes: {nodes}, managers: {managers}."
         ))?)
     }
-}
-
-fn confirm_last(name: &str) -> Result<()> {
-    let question = format!(
-        "{name} is the last node on the old version. Upgrading it can raise the feature level, \
-         after which only the backup allows a downgrade.\nUpgrade {name}? [y/N] "
-    );
-    ensure!(
-        input::agreed(&question)?,
-        "{name} was not upgraded: answer y, or pass --yes."
-    );
-    Ok(())
 }

@@ -16,7 +16,7 @@ use crate::args::TokenRole;
 use crate::client::Client;
 use crate::commands::{node, swarm};
 use crate::model::Swarm;
-use crate::provision::{Action, Deb, MANAGER_PORT, Role, Version, unreachable_manager};
+use crate::provision::{Action, Deb, MANAGER_PORT, Role, Version, quorum_obstacle};
 use crate::spec;
 
 /// Time in which a node has to start, or to catch up as a manager.
@@ -27,7 +27,7 @@ pub async fn perform(manager: &Client, server: &Server, action: &Action) -> Resu
     match action {
         Action::Prepare => return server.prepare().await,
         Action::Install(package) => return server.install(package).await,
-        Action::Upgrade { package, .. } => return upgrade(manager, server, package).await,
+        Action::Upgrade(package) => return upgrade(manager, server, package).await,
         Action::OpenFirewall(command) => {
             return server.run_as_root(&["eval", command], None).await.map(drop);
         }
@@ -95,28 +95,34 @@ async fn enter(server: &Server, path: &str, address: IpAddr, mut request: Value)
 }
 
 async fn upgrade(manager: &Client, server: &Server, package: &Deb) -> Result<()> {
-    // The previous step may have caused an election.
-    let whole = async || {
-        let cluster = target::read(manager).await?;
-        match unreachable_manager(&cluster) {
-            Some(reason) => bail!(reason),
-            None => Ok(cluster),
-        }
-    };
-    // Behind NAT, a host may be unable to reach its own address.
-    let own = server.info().await?.swarm.node_addr.parse().ok();
-    // The cluster notices a failure only after a while.
-    for address in eventually(Duration::from_secs(30), whole)
-        .await?
-        .listeners()
-    {
-        let is_open = own == Some(address.ip()) || server.connect(address).await? == Port::Open;
-        ensure!(is_open, "the manager at {address} is unreachable or locked");
-    }
     server.install(package).await?;
     wait_until_up(manager, server, Some(package.version))
         .await
         .map(drop)
+}
+
+/// Waits until the cluster can do without this node for the time of a restart.
+pub async fn await_quorum(manager: &Client, server: &Server) -> Result<()> {
+    let own = server.info().await?.swarm;
+    let is_dispensable = async || {
+        let mut cluster = target::read(manager).await?;
+        // The cluster notices a failure only after a while. Behind NAT, a host may be unable to
+        // reach its own address.
+        for node in &mut cluster.nodes {
+            if let Some(address) = node.listener
+                && node.is_up
+                && node.id != own.node_id
+            {
+                node.is_up = server.connect(address).await? == Port::Open;
+            }
+        }
+        match quorum_obstacle(&cluster, &own.node_id) {
+            Some(reason) => bail!(reason),
+            None => Ok(()),
+        }
+    };
+    // The previous step may have caused an election.
+    eventually(Duration::from_secs(30), is_dispensable).await
 }
 
 /// Waits until a host is a ready node, and returns its ID.

@@ -175,6 +175,28 @@ async fn is_orchd_node(client: &Client) -> bool {
             .is_err_and(|error| error.is_not_found())
 }
 
+/// A named manager with the release of this orchctl, if `selected` has another. In a half-upgraded
+/// cluster, an older manager may have stopped following the log.
+pub async fn upgraded_manager<'a>(
+    selected: &Client,
+    servers: &'a [Server],
+    hosts: &[Host],
+    cluster: &Cluster,
+) -> Option<&'a Server> {
+    if cluster.nodes.is_empty() || selected.check_release().await.is_ok() {
+        return None;
+    }
+    for (server, host) in servers.iter().zip(hosts) {
+        let node = cluster.member(host);
+        if node.is_some_and(|node| node.role != Role::Worker)
+            && server.client.check_release().await.is_ok()
+        {
+            return Some(server);
+        }
+    }
+    None
+}
+
 /// The cluster, as this manager knows it.
 pub async fn read(client: &Client) -> Result<Cluster> {
     let swarm: Value = client.get("/swarm").json().await?;

@@ -4,11 +4,11 @@ use anyhow::{Result, ensure};
 use jiff::tz::TimeZone;
 use orch_api_types::orch::{PlanAccepted, StackBackup, StackBackupRequest, StackBackups};
 
-use super::plans;
-use super::stored::{STORED_STACKS, StoredProject};
 use super::tracking::await_tracking;
 use crate::args::{BackupsCommand, ComposeBackup};
 use crate::client::{Client, segment};
+use crate::commands::compose::plans;
+use crate::commands::compose::stored::StoredProject;
 use crate::commands::fail_with;
 use crate::{input, output, view};
 
@@ -33,14 +33,8 @@ pub async fn run(client: &Client, project: &str, args: &ComposeBackup) -> Result
 }
 
 /// Reads a project, once the cluster knows of all directories that its tasks have written to.
-pub(super) async fn read_tracked(client: &Client, project: &str) -> Result<StoredProject> {
+pub(crate) async fn read_tracked(client: &Client, project: &str) -> Result<StoredProject> {
     let stored = StoredProject::read(client, project).await?;
-    ensure!(
-        stored.level >= STORED_STACKS,
-        "backups of a whole project need feature level {STORED_STACKS}, but the cluster has level \
-         {}: upgrade orchd on all nodes, or use \"orchctl volume backup\" and \"restore\"",
-        stored.level
-    );
     await_tracking(client, &Vec::from_iter(stored.services.values())).await;
     Ok(stored)
 }

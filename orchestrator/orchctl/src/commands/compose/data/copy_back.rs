@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use orch_api_types::ContainerSpec;
 use orch_common::Cause;
-use orch_stack::Names;
-use orch_stack::graph::Graph;
-use orch_stack::request::{Operation, Removal};
+use orch_project::Names;
+use orch_project::graph::Graph;
+use orch_project::request::{Operation, Removal};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
-use super::plans::{self, Submission};
-use super::prepare::Prepared;
-use super::stored::StoredProject;
 use crate::args::ComposeRun;
 use crate::client::{Client, Files, segment};
+use crate::commands::compose::deploy::prepare::Prepared;
+use crate::commands::compose::plans::{self, Submission};
+use crate::commands::compose::stored::StoredProject;
 use crate::commands::fail_with;
 use crate::copy::{Additions, Original};
 use crate::model::Task;
@@ -139,7 +139,7 @@ impl CopyBack {
     pub async fn cancel_unless_started(&mut self, client: &Client, job: &str) {
         let found = tasks(client, json!({"service": [job]})).await;
         let has_not_started =
-            |task: &Task| task.node_id.is_empty() || task.status.cause() == Some(Cause::NotStarted);
+            |task: &Task| task.node_id.is_empty() || task.status.cause == Some(Cause::NotStarted);
         if found.is_ok_and(|tasks| !tasks.is_empty() && tasks.iter().all(has_not_started)) {
             self.incomplete.values_mut().for_each(|count| *count = 0);
         }

@@ -12,8 +12,8 @@ use orch_content::pack::Tree;
 use orch_content::{Blob, Digest};
 
 use super::inventory::{self, is_placeholder};
-use super::stored::{STORED_STACKS, StoredProject};
 use crate::client::Client;
+use crate::commands::compose::stored::StoredProject;
 use crate::commands::image;
 use crate::project::decision::{Case, Decision, Facts, Notice};
 use crate::project::directory::{Directory, Mode, Shipment, Version, shown};
@@ -39,10 +39,6 @@ pub struct Deployed {
     pub archives: BTreeSet<Digest>,
     /// Its volumes on all nodes.
     pub volumes: Vec<NodeVolume>,
-    /// Whether a node lacks feature level 5.
-    pub is_below_level_5: bool,
-    /// See [`crate::project::Plan::is_below_level_6`].
-    pub is_below_level_6: bool,
 }
 
 impl Deployed {
@@ -164,9 +160,7 @@ impl Files {
             let known = deployed.shipments(&volume).filter(|_| !is_exact);
             let mut known = Vec::from_iter(known.map(|shipment| shipment.version));
             known.retain(|version| deployed.archives.contains(&version.archive));
-            // An older node refuses an archive with hard links.
-            let keeps_times = directory.may_be_data() && !deployed.is_below_level_5;
-            let local = files.scan(key, directory, &known, keeps_times);
+            let local = files.scan(key, directory, &known, directory.may_be_data());
             let plain = local.as_ref().ok().map(|(version, _)| version.plain);
             let mut facts = deployed.facts(&volume, empty, plain);
             facts.is_exact = is_exact;
@@ -335,12 +329,11 @@ impl Files {
             .filter(|(key, _)| needed.contains(*key))
         {
             let id = shipment.version.archive;
-            let is_stored = stored
-                .iter()
-                .any(|artifact| artifact.id == id && super::is_available(artifact));
+            let is_stored = stored.iter().any(|artifact| {
+                artifact.id == id && crate::commands::compose::is_available(artifact)
+            });
             // The same files of another project could go with that one before they are deployed.
-            let is_foreign = project.level >= STORED_STACKS
-                && !project.record.artifacts.contains(&id.to_string());
+            let is_foreign = !project.record.artifacts.contains(&id.to_string());
             if (is_foreign || !is_stored)
                 && let Some((tree, blob)) = self.archives.remove(&id)
             {
@@ -363,7 +356,6 @@ pub fn nest(project: &mut Project, deployed: &Deployed) -> Result<()> {
         deployed: &deployed.services,
         removed: &deployed.removed,
         volumes: &deployed.volumes,
-        is_below_level_5: deployed.is_below_level_5,
     })
 }
 

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use orch_api_types::orch::NodeVolume;
 
-use super::Cluster;
 use super::files::Deployed;
-use super::host::Home;
-use super::prepare::{Prepared, Purpose};
 use crate::args::{ComposeUp, ProjectFlags};
 use crate::client::Host;
+use crate::commands::compose::Cluster;
+use crate::commands::compose::deploy::host::Home;
+use crate::commands::compose::deploy::prepare::{Prepared, Purpose};
 use crate::model::{Info, Node};
 use crate::output;
 use crate::project::{Plan, Project, data_away_from};

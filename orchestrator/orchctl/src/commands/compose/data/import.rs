@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -14,17 +14,18 @@ use orch_api_types::orch::NodeVolume;
 use orch_api_types::{ContainerSpec, Job, Labels, Mode, Mount, ServiceSpec, TaskSpec};
 use orch_common::labels::container::{ATTACHED, NO_NETWORK};
 use orch_common::labels::placement::GROUP;
-use orch_stack::graph::Graph;
-use orch_stack::labels::KEPT;
-use orch_stack::request::{Operation, Removal};
+use orch_project::graph::Graph;
+use orch_project::labels::KEPT;
+use orch_project::request::{Operation, Removal};
 use serde_json::{Value, json};
 
-use super::host::REPORT_TIMEOUT;
-use super::stored::StoredProject;
-use super::task::until;
-use super::{Cluster, deployed, plans};
 use crate::client::{Files, credentials, segment};
+use crate::commands::compose::deploy::host::REPORT_TIMEOUT;
+use crate::commands::compose::deploy::task::until;
+use crate::commands::compose::stored::StoredProject;
+use crate::commands::compose::{Cluster, deployed, plans};
 use crate::commands::fail_with;
+use crate::poll::poll_until;
 
 use crate::model::Created;
 use crate::project::directory::{Directory, shown};
@@ -285,19 +286,15 @@ async fn upload(cluster: &Cluster, job: &str, directory: &Directory) -> Result<(
 
 /// Waits until the scheduler knows the volume. It would otherwise start its users on any node.
 async fn await_report(cluster: &Cluster, project: &Project, name: &str) -> Result<()> {
-    let deadline = Instant::now() + REPORT_TIMEOUT;
-    loop {
+    let is_reported = || async {
         let volumes = deployed::volumes(cluster, project).await?.volumes;
-        if volumes
-            .iter()
-            .any(|volume| volume.name == name && volume.reported)
-        {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "the volume {name} is complete, but its node has not reported it"
-        );
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+        Ok(volumes.iter().any(|it| it.name == name && it.reported))
+    };
+    let is_final = |found: &Result<bool>| !matches!(found, Ok(false));
+    let pause = Duration::from_millis(500);
+    ensure!(
+        poll_until(pause, REPORT_TIMEOUT, is_reported, is_final).await?,
+        "the volume {name} is complete, but its node has not reported it"
+    );
+    Ok(())
 }

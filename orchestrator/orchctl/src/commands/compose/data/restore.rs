@@ -7,12 +7,12 @@ use jiff::{Timestamp, Zoned};
 use orch_api_types::orch::{
     self, PlanAccepted, PlanStatus, StackRestorePreview, StackRestoreRequest,
 };
-use orch_stack::plan::{Action, StepState};
+use orch_project::plan::{Action, StepState};
 
 use super::backup::read_tracked;
-use super::plans::{self, Interrupted};
 use crate::args::ComposeRestore;
 use crate::client::{Client, segment};
+use crate::commands::compose::plans::{self, Interrupted};
 use crate::commands::warn;
 use crate::{input, output, view};
 

@@ -10,8 +10,8 @@ use orch_common::labels::placement::GROUP;
 use orch_common::labels::volumes::POLICY;
 use serde_json::json;
 
-use super::host::REPORT_TIMEOUT;
 use crate::client::{Client, segment};
+use crate::commands::compose::deploy::host::REPORT_TIMEOUT;
 use crate::model::Service;
 use crate::output;
 use crate::progress::snapshot::tasks;

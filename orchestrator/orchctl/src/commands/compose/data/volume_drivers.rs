@@ -7,7 +7,7 @@ use anyhow::Result;
 use orch_api_types::orch::NodeVolume;
 use orch_api_types::{DriverConfig, Mount, ServiceSpec};
 use orch_content::digest_of;
-use orch_stack::labels::is_of_replica;
+use orch_project::labels::is_of_replica;
 
 use super::files::Deployed;
 use crate::project::{PROJECT, Project};
@@ -24,7 +24,7 @@ pub fn conflicts(project: &Project, stack: &Stack, deployed: &Deployed) -> Resul
         .flat_map(|service| declared_mounts(&service.spec))
     {
         let (source, wanted) = (&mount.source, digested(mount)?);
-        // It stands in for the nodes that are down or older.
+        // It stands in for the nodes that are down.
         let mut earlier = deployed.services.values().flat_map(declared_mounts);
         let earlier = earlier
             .find(|old| old.source == *source)

@@ -2,18 +2,20 @@
 
 use anyhow::Result;
 use jiff::Timestamp;
-use orch_stack::Names;
-use orch_stack::request::Operation;
+use orch_api_types::orch::LogSource;
+use orch_project::Names;
+use orch_project::request::Operation;
 use serde_json::json;
 use tokio::signal::unix::{self, SignalKind};
 
 use super::ending::Ending;
-use super::plans::{self, Interrupted, Submission};
-use super::replicas::{POLL, Snapshot, TERMINATED};
-use super::stored::StoredProject;
-use super::{Cluster, logs};
 use crate::args::{ComposeLogs, ComposeUp};
-use crate::commands::services::task_logs::{MAX_STREAMS, TaskLogs};
+use crate::commands::compose::Cluster;
+use crate::commands::compose::observe::logs;
+use crate::commands::compose::plans::{self, Interrupted, Submission};
+use crate::commands::compose::replicas::{POLL, Snapshot, TERMINATED};
+use crate::commands::compose::stored::StoredProject;
+use crate::commands::services::task_logs::TaskLogs;
 use crate::model::Service;
 use crate::output;
 use crate::progress::snapshot::{lost_nodes, tasks};
@@ -113,7 +115,7 @@ impl<'a> Attached<'a> {
             let mut logs = self.start_logs(false)?;
             let snapshot = self.read(&mut logs).await?;
             match self.ending.abort(&snapshot) {
-                None => self.finish(logs, &snapshot).await.map(|()| None),
+                None => finish(logs).await.map(|()| None),
                 abort => self.stop_and_finish(logs, abort).await,
             }
         };
@@ -144,13 +146,11 @@ impl<'a> Attached<'a> {
             .tasks
             .retain(|task| !self.since.ended.contains(&task.id));
         for task in &snapshot.tasks {
-            logs.add(task, !self.since.live.contains(&task.id));
-        }
-        if snapshot.tasks.iter().filter(|task| !task.is_over()).count() > MAX_STREAMS {
-            output::warn_once(&format!(
-                "only {MAX_STREAMS} tasks are followed at a time, so the logs of the others come \
-                 later: see \"orchctl compose logs -f\""
-            ));
+            logs.add_task(LogSource {
+                id: task.id.clone(),
+                slot: None,
+                whole: !self.since.live.contains(&task.id),
+            });
         }
         Ok(snapshot)
     }
@@ -192,15 +192,8 @@ impl<'a> Attached<'a> {
             return Err(Exit(INTERRUPTED).into());
         }
         let snapshot = self.read(&mut logs).await?;
-        self.finish(logs, &snapshot).await?;
+        finish(logs).await?;
         stopped.map(|()| self.ending.code(&snapshot, abort))
-    }
-
-    async fn finish(&self, logs: TaskLogs, snapshot: &Snapshot) -> Result<()> {
-        tokio::select! {
-            finished = logs::finish(self.cluster, logs, &snapshot.tasks) => finished,
-            _ = tokio::signal::ctrl_c() => Err(Exit(INTERRUPTED).into()),
-        }
     }
 
     /// Stops the named services that still have tasks.
@@ -232,5 +225,12 @@ impl<'a> Attached<'a> {
             })
         };
         plans::run(client, prepare).await
+    }
+}
+
+async fn finish(logs: TaskLogs) -> Result<()> {
+    tokio::select! {
+        finished = logs.finish() => finished,
+        _ = tokio::signal::ctrl_c() => Err(Exit(INTERRUPTED).into()),
     }
 }

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use orch_api_types::orch::NodeVolume;
 use orch_common::labels::http::PREFIX;
-use orch_stack::branch::{BranchRequest, Egress};
+use orch_project::branch::{BranchRequest, Egress};
 
-use super::files::Deployed;
-use super::stored::{STORED_STACKS, StoredProject};
 use crate::args::{ComposeUp, DataFrom};
 use crate::client::{Client, segment};
+use crate::commands::compose::data::files::Deployed;
+use crate::commands::compose::stored::StoredProject;
 use crate::commands::volume::await_copy;
 use crate::output;
 use crate::project::Project;
@@ -33,10 +33,6 @@ fn request(
         }
         (_, None) => return Ok(None),
     };
-    ensure!(
-        stored.level >= STORED_STACKS,
-        "--data-from needs feature level {STORED_STACKS}: upgrade all nodes"
-    );
     let has_verdict = args.exit_code_from.is_some()
         || args.abort_on_container_exit
         || args.abort_on_container_failure;

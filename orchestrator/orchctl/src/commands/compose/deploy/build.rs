@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 
-use super::Cluster;
-use super::images::{self, Build, Images, Pulled, Wishes};
-use super::tool::Tool;
 use crate::args::{ComposeBuild, ComposePull, ProjectFlags};
+use crate::commands::compose::Cluster;
+use crate::commands::compose::images::{self, Build, Images, Pulled, Wishes};
+use crate::commands::compose::tool::Tool;
 use crate::commands::{fail_with, image, warn};
 use crate::output;
 use crate::project::{PullPolicy, Service};

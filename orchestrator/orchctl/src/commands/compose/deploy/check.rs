@@ -10,8 +10,8 @@ use orch_api_types::ServiceSpec;
 use orch_common::labels::volumes::REPOSITORY;
 use orch_content::Digest;
 
-use super::Cluster;
-use super::images::Images;
+use crate::commands::compose::Cluster;
+use crate::commands::compose::images::Images;
 use crate::commands::fail_with;
 use crate::commands::ports;
 use crate::commands::stack::{objects, remade, resources, rights};

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use orch_api_types::orch::{Preview, PreviewRequest};
-use orch_stack::plan::{Action, Effect, Plan};
+use orch_project::plan::{Action, Effect, Plan};
 
-use super::plans::Submission;
 use crate::client::{Client, segment};
+use crate::commands::compose::plans::Submission;
 use crate::output;
 use crate::spec::schedule;
 use crate::stack::{Stack, StoredFile};

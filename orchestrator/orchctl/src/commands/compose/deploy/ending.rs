@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
-use orch_stack::Names;
+use orch_project::Names;
 
-use super::replicas::Snapshot;
 use crate::args::ComposeUp;
+use crate::commands::compose::replicas::Snapshot;
 use crate::model::{Service, Task};
 use crate::project::Project;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use orch_api_types::ServiceSpec;
-use orch_stack::labels::{ADOPTED, HOME, HOME_SUFFIX, adopted_volumes};
+use orch_project::labels::{ADOPTED, HOME, HOME_SUFFIX, adopted_volumes};
 use serde_json::{Value, json};
 
 use crate::client::{Client, segment};

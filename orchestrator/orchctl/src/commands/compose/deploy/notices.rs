@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use anyhow::Result;
 use orch_api_types::orch::NodeVolume;
 
-use super::files::{self, Files};
-use super::stored::StoredProject;
-use super::tool::Tool;
-use super::{Cluster, deployed};
 use crate::args::ProjectFlags;
+use crate::commands::compose::data::files::{self, Files};
+use crate::commands::compose::stored::StoredProject;
+use crate::commands::compose::tool::Tool;
+use crate::commands::compose::{Cluster, deployed};
 use crate::output;
 use crate::project::Project;
 use crate::project::decision::Notice;
@@ -146,7 +146,8 @@ mod tests {
             let mut kinds = Vec::new();
             for line in lines {
                 let bytes = line.trim().as_bytes();
-                let root = orch_compose::parse(orch_compose::Source { name: "", bytes }).unwrap();
+                let root =
+                    orch_stack_file::parse(orch_stack_file::Source { name: "", bytes }).unwrap();
                 for (kind, paths) in root.get("x-orch").unwrap().as_map().unwrap() {
                     assert_eq!(paths.items()[0].as_text(), Some(path));
                     kinds.push(kind.clone());

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 
-use super::files::Deployed;
-use super::tool::Tool;
+use crate::commands::compose::data::files::Deployed;
+use crate::commands::compose::tool::Tool;
 use crate::output;
 use crate::project::Project;
 

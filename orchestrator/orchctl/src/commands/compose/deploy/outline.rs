@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::files::Deployed;
 use super::host::Home;
+use crate::commands::compose::data::files::Deployed;
 use crate::project::outline::{self, Ties};
 use crate::project::protection::Setting;
 use crate::project::{Plan, Project};

@@ -11,23 +11,23 @@ use anyhow::Result;
 use jiff::Timestamp;
 use orch_api_types::ServiceSpec;
 use orch_content::Digest;
-use orch_stack::branch::BranchRequest;
+use orch_project::branch::BranchRequest;
 
 use super::check::Problems;
 use super::ending::Ending;
-use super::files::{self, Deployed, Files};
-use super::given_path::GivenPaths;
 use super::host::{self, Home};
-use super::images::{self, Build, Images, Wishes};
-use super::networks::Networks;
 use super::orphans::{Handling, Orphans};
 use super::outline::{changed_outline, empty_volumes};
-use super::stored::StoredProject;
-use super::tool::Tool;
-use super::{
-    Cluster, branch, check, deployed, import, read_stack, read_valid_part, volume_drivers,
-};
+use super::{branch, check};
 use crate::args::{ComposeUp, ProjectFlags};
+use crate::commands::compose::data::files::{self, Deployed, Files};
+use crate::commands::compose::data::given_path::GivenPaths;
+use crate::commands::compose::data::{import, volume_drivers};
+use crate::commands::compose::images::{self, Build, Images, Wishes};
+use crate::commands::compose::networks::Networks;
+use crate::commands::compose::stored::StoredProject;
+use crate::commands::compose::tool::Tool;
+use crate::commands::compose::{Cluster, deployed, read_stack, read_valid_part};
 use crate::commands::stack::resources::FileIds;
 use crate::commands::{fail_with, image, warn};
 use crate::model::Service;
@@ -107,7 +107,7 @@ impl<'a> Survey<'a> {
         let flagged = project.with_stored_flags(&deployed.services, &stored.record);
         project.set_protection_flags(&args.protection, &flagged, &deployed.flags);
         problems.extend(deployed.missing_volumes(project));
-        adapt_to_cluster(cluster, project, args, &stored, &flagged).await?;
+        adapt_to_cluster(cluster, project, args, &flagged).await?;
         let orphans = Orphans::find(tool, project, &deployed, orphan_handling(args, purpose))?;
         if problems.note(files::nest(project, &deployed)).is_some() {
             // Neither `restart` nor `run -v` takes a mount away.
@@ -185,11 +185,8 @@ impl<'a> Survey<'a> {
         } else {
             problems.extend(conflicts);
         }
-        // An older manager does not say which volumes are tracked.
-        if !self.deployed.is_below_level_5 {
-            let specs = stack.services.iter().map(|service| &service.spec);
-            problems.extend(data_apart(specs, &self.deployed.volumes));
-        }
+        let specs = stack.services.iter().map(|service| &service.spec);
+        problems.extend(data_apart(specs, &self.deployed.volumes));
         let frees_ports = !self.orphans.is_empty();
         problems.note(check::run(cluster, project, &stack, frees_ports).await);
         Ok(())
@@ -407,8 +404,6 @@ fn first_plan(
         directories: files.shipments.clone(),
         adopted,
         generations: deployed.generations(project, renewed, Timestamp::now()),
-        is_below_level_5: deployed.is_below_level_5,
-        is_below_level_6: deployed.is_below_level_6,
         images: deployed_images(project, deployed),
         home: None,
     }
@@ -430,17 +425,13 @@ fn renewed_services(project: &Project, args: &ComposeUp) -> Result<BTreeSet<Stri
     project.select(&args.services, false)
 }
 
-/// Leaves out tuning that older nodes lack, chooses ports, and applies the flags of a branch.
+/// Chooses ports, and applies the flags of a branch.
 async fn adapt_to_cluster(
     cluster: &Cluster,
     project: &mut Project,
     args: &ComposeUp,
-    stored: &StoredProject,
     flagged: &BTreeMap<String, ServiceSpec>,
 ) -> Result<()> {
-    if stored.level < 6 {
-        project.leave_out_cpu_shares();
-    }
     if project.has_port_ranges() {
         let services: Vec<Service> = cluster.client.get("/services").json().await?;
         let specs = services.into_iter().map(|service| service.spec);

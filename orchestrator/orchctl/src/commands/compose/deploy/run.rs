@@ -7,16 +7,18 @@ use orch_common::labels::address::{IPV4, IPV6};
 use orch_common::labels::container::{ATTACHED, OWN_NAMES, PRE_STOP, REPLICA_NAME};
 use orch_common::labels::sleep::AFTER;
 use orch_common::labels::volumes::POLICY;
-use orch_stack::labels::RUN_NAME;
-use orch_stack::request::{Deployment, Verb};
+use orch_project::labels::RUN_NAME;
+use orch_project::request::{Deployment, Verb};
 
-use super::copy_back::CopyBack;
 use super::prepare::Prepared;
 use super::task::until;
-use super::tool::Tool;
-use super::{Cluster, given_path, has_terminal, plans, up};
+use super::up;
 use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
 use crate::client::{Client, credentials, segment};
+use crate::commands::compose::data::copy_back::CopyBack;
+use crate::commands::compose::data::given_path;
+use crate::commands::compose::tool::Tool;
+use crate::commands::compose::{Cluster, has_terminal, plans};
 
 use crate::commands::{task, warn};
 use crate::container_options::split_words;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use orch_api_types::Mount;
 use orch_common::labels::address::{IPV4, IPV6};
 use orch_common::labels::policy;
-use orch_stack::Names;
-use orch_stack::protection::{self, routes};
+use orch_project::Names;
+use orch_project::protection::{self, routes};
 
 use super::prepare::Prepared;
 use crate::project::{ANONYMOUS, DIRECTORY};

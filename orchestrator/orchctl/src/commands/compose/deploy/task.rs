@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use orch_stack::watch::STALL_TIMEOUT;
+use orch_project::watch::STALL_TIMEOUT;
 use serde_json::json;
 
 use crate::client::Client;

@@ -1,18 +1,18 @@
 //! `compose up`.
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
 use orch_api_types::orch::PlannedPort;
-use orch_stack::Names;
-use orch_stack::request::{Deployment, Operation, Verb};
+use orch_project::Names;
+use orch_project::request::{Deployment, Operation, Verb};
 
 use super::attached::{Attached, Since};
-use super::files::Files;
-use super::plans::{self, Submission};
 use super::prepare::{Prepared, Purpose};
-use super::stored::STORED_STACKS;
-use super::{Cluster, branch, dry_run, history, safeguards};
+use super::{branch, dry_run, safeguards};
 use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
 use crate::client::{self, credentials};
+use crate::commands::compose::data::files::Files;
+use crate::commands::compose::plans::{self, Submission};
+use crate::commands::compose::{Cluster, history};
 use crate::commands::stack::deploy::{keep_what_is_known, print_notices};
 use crate::commands::stack::remade::has_other_mode;
 use crate::commands::stack::sleep_risks::warn_of_risks;
@@ -37,10 +37,6 @@ pub async fn run(
     let prepare = async || {
         let mut prepared = Box::pin(Prepared::new(cluster, flags, args, Purpose::Up)).await?;
         print_warnings(cluster, &prepared).await;
-        ensure!(
-            !args.no_start || prepared.stored.level >= STORED_STACKS,
-            "create needs feature level {STORED_STACKS}: upgrade all nodes, or use up"
-        );
         if latest.is_none() {
             ports::confirm(client, planned_ports(&prepared), args.yes).await?;
         }

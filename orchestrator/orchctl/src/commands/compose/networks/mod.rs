@@ -8,7 +8,7 @@ use orch_api_types::NetworkRequest;
 use orch_api_types::orch::Restriction;
 use orch_common::labels::policy::ONLY;
 
-use super::prepare::Purpose;
+use super::deploy::prepare::Purpose;
 use crate::client::{self, Client, segment};
 use crate::commands::stack::resources::create_network;
 use crate::commands::warn;

@@ -2,9 +2,9 @@
 
 use anyhow::{Result, ensure};
 
-use super::Cluster;
-use super::tool::Tool;
 use crate::args::{ComposeForward, PortPair, ProjectFlags};
+use crate::commands::compose::Cluster;
+use crate::commands::compose::tool::Tool;
 use crate::commands::forward::serve;
 
 pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeForward) -> Result<()> {

@@ -6,10 +6,10 @@ use anyhow::Result;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::Cluster;
-use super::replicas::Snapshot;
 use crate::args::{ComposeImages, ImagesFormat};
 use crate::client::{Client, segment};
+use crate::commands::compose::Cluster;
+use crate::commands::compose::replicas::Snapshot;
 use crate::commands::lookup;
 use crate::format::{align, decimal_size, human_duration};
 use crate::model::{Service, Task};

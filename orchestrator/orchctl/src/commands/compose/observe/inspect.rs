@@ -8,11 +8,11 @@ use jiff::Timestamp;
 use orch_common::labels::placement::FAILOVER;
 use serde_json::json;
 
-use super::replicas::{Snapshot, slot_of};
-use super::stored::StoredProject;
-use super::tool::Tool;
-use super::{Cluster, deployed, lifecycle};
 use crate::args::{ComposePort, ComposePs, Cp, ProjectFlags};
+use crate::commands::compose::replicas::{Snapshot, slot_of};
+use crate::commands::compose::stored::StoredProject;
+use crate::commands::compose::tool::Tool;
+use crate::commands::compose::{Cluster, deployed, lifecycle};
 use crate::commands::{cp, task};
 use crate::copy::{Location, Side};
 use crate::model::{Node, Service, Task};

@@ -3,10 +3,11 @@
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
 
-use super::replicas::{POLL, Snapshot, TERMINATED};
-use super::target::Target;
-use super::{Cluster, down};
 use crate::args::{ComposeDown, ComposeWait, ProjectFlags, StopTimeout};
+use crate::commands::compose::Cluster;
+use crate::commands::compose::removal::down;
+use crate::commands::compose::replicas::{POLL, Snapshot, TERMINATED};
+use crate::commands::compose::target::Target;
 use crate::model::{Service, Task};
 use crate::progress::snapshot::lost_nodes;
 use crate::project::SERVICE;

@@ -1,6 +1,5 @@
 //! Submits a request for a project, and watches its plan to the end.
 
-mod released;
 mod report;
 mod signals;
 
@@ -10,21 +9,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, bail};
 use orch_api_types::orch::{PlanAccepted, PlanRequest, PlanStatus};
 use orch_api_types::{Labels, ServiceSpec};
-use orch_stack::graph::Graph;
-use orch_stack::labels::ONE_OFF;
-use orch_stack::plan::Plan;
-use orch_stack::planner;
-use orch_stack::request::{Operation, Request, Verb};
+use orch_project::graph::Graph;
+use orch_project::labels::ONE_OFF;
+use orch_project::plan::Plan;
+use orch_project::planner;
+use orch_project::request::{Operation, Request, Verb};
 
 use report::Report;
 pub use signals::{has_pre_stop_hook, signal};
 use tokio::signal::unix::{self, Signal, SignalKind};
 
-use super::stored::{Source, StoredProject, await_deletion};
-use super::tracking::await_tracking;
+use super::data::tracking::await_tracking;
+use super::stored::{StoredProject, await_deletion};
 use crate::client::{self, Client, segment};
 use crate::commands::warn;
 use crate::output;
+use crate::poll::poll_until;
 
 /// How often a command plans again because others have changed the project.
 const MAX_ATTEMPTS: usize = 20;
@@ -122,9 +122,8 @@ async fn attempt(
     let (plan, project) = (submission.plan()?, &submission.project);
     // The job of a first `run` must not find other projects under the names of its own services.
     let mut names = submission.request.dependencies.0.keys();
-    let declares_names = plan.verb == Verb::Run
-        && matches!(project.source, Source::Leader(_))
-        && names.any(|name| !project.record.declared.contains(name));
+    let declares_names =
+        plan.verb == Verb::Run && names.any(|name| !project.record.declared.contains(name));
     if plan.steps.is_empty() && submission.specs.is_empty() && !declares_names {
         return Ok(true);
     }
@@ -134,28 +133,19 @@ async fn attempt(
             && plan.steps.iter().any(|step| step.name == service.spec.name)
     });
     unless_interrupted(interrupts, await_tracking(client, &changed)).await?;
-    let mut executor = match &project.source {
-        Source::Labels(objects) => {
-            Executor::Client(released::Executor::begin(client, submission, objects, plan).await)
-        }
-        Source::Leader(version) => match submit(client, submission, *version).await {
-            Err(error) if error.is_conflict() => return Ok(false),
-            path => Executor::Leader(path?),
-        },
+    let path = match submit(client, submission).await {
+        Err(error) if error.is_conflict() => return Ok(false),
+        path => path?,
     };
-    watch(client, Some(submission), &mut executor, interrupts).await?;
+    watch(client, Some(submission), &path, interrupts).await?;
     Ok(true)
 }
 
 /// Returns the plan's path.
-async fn submit(
-    client: &Client,
-    submission: &Submission,
-    version: u64,
-) -> Result<String, client::Error> {
+async fn submit(client: &Client, submission: &Submission) -> Result<String, client::Error> {
     let path = format!("/stacks/{}/plans", segment(&submission.project.name));
     let body = PlanRequest {
-        version,
+        version: submission.project.version,
         request: submission.request.clone(),
         services: Vec::from_iter(submission.specs.values()),
         registry_auth: submission.logins.clone(),
@@ -169,19 +159,13 @@ async fn submit(
 /// Watches the plan at this path, which the leader has made from a request of its own.
 pub async fn watch_accepted(client: &Client, path: String) -> Result<()> {
     let mut interrupts = unix::signal(SignalKind::interrupt())?;
-    Box::pin(watch(
-        client,
-        None,
-        &mut Executor::Leader(path),
-        &mut interrupts,
-    ))
-    .await
+    Box::pin(watch(client, None, &path, &mut interrupts)).await
 }
 
 async fn watch(
     client: &Client,
     submission: Option<&Submission>,
-    executor: &mut Executor<'_>,
+    path: &str,
     interrupts: &mut Signal,
 ) -> Result<()> {
     let mut report = Report::new(client);
@@ -189,7 +173,7 @@ async fn watch(
         .and_then(|submission| submission.wait_timeout)
         .map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into()));
     let is_interrupted = tokio::select! {
-        ended = follow(client, submission, executor, &mut report) => {
+        ended = follow(client, submission, path, &mut report) => {
             ended?;
             return report.outcome(Vec::new()).await;
         }
@@ -198,7 +182,7 @@ async fn watch(
     };
     let unfinished = report.unfinished(is_interrupted);
     let status = tokio::select! {
-        status = executor.cancel(client) => status?,
+        status = cancel(client, path) => status?,
         _ = interrupts.recv() => bail!("the command was not canceled; the cluster continues"),
     };
     report.show(status)?;
@@ -211,13 +195,13 @@ async fn watch(
 async fn follow(
     client: &Client,
     submission: Option<&Submission>,
-    executor: &mut Executor<'_>,
+    path: &str,
     report: &mut Report<'_>,
 ) -> Result<()> {
     let mut signals = submission.map(|submission| signals::Sender::new(client, submission));
     let mut changed_at = Instant::now();
     loop {
-        let status = executor.status(client).await?;
+        let status = status(client, path).await?;
         if let Some(signals) = &mut signals {
             signals.send_due(&status.plan).await;
         }
@@ -232,46 +216,29 @@ async fn follow(
     }
 }
 
-/// Who carries a plan out.
-enum Executor<'a> {
-    /// The leader, which shows the plan at this path.
-    Leader(String),
-    Client(released::Executor<'a>),
+async fn status(client: &Client, path: &str) -> Result<PlanStatus> {
+    through_outage(|| client.get_orch(path).json()).await
 }
 
-impl Executor<'_> {
-    async fn status(&mut self, client: &Client) -> Result<PlanStatus> {
-        match self {
-            Self::Leader(path) => through_outage(|| client.get_orch(path).json()).await,
-            Self::Client(executor) => Box::pin(executor.advance()).await,
-        }
-    }
-
-    async fn cancel(&mut self, client: &Client) -> Result<PlanStatus> {
-        match self {
-            Self::Leader(path) => {
-                through_outage(|| client.post_orch(&format!("{path}/cancel")).done()).await?
-            }
-            Self::Client(executor) => executor.cancel(),
-        }
-        self.status(client).await
-    }
+async fn cancel(client: &Client, path: &str) -> Result<PlanStatus> {
+    through_outage(|| client.post_orch(&format!("{path}/cancel")).done()).await?;
+    status(client, path).await
 }
 
 /// Repeats a request about a plan while the managers cannot answer it.
 async fn through_outage<T, F: Future<Output = Result<T, client::Error>>>(
     request: impl Fn() -> F,
 ) -> Result<T> {
-    let began = Instant::now();
-    loop {
-        match request().await {
-            Err(error) if error.is_not_found() => bail!(
-                "the cluster no longer has this command's plan, because that ended minutes ago or \
-                 the cluster was restored: run the command again"
-            ),
-            Err(error) if error.is_refusal() => return Err(error.into()),
-            Err(_) if began.elapsed() < OUTAGE_TIMEOUT => tokio::time::sleep(MAX_POLL).await,
-            result => return result.context("cannot follow the command; the cluster continues it"),
-        }
+    let is_final = |outcome: &Result<T, client::Error>| {
+        let error = outcome.as_ref().err();
+        error.is_none_or(|error| error.is_not_found() || error.is_refusal())
+    };
+    match poll_until(MAX_POLL, OUTAGE_TIMEOUT, request, is_final).await {
+        Err(error) if error.is_not_found() => bail!(
+            "the cluster no longer has this command's plan, because that ended minutes ago or \
+             the cluster was restored: run the command again"
+        ),
+        Err(error) if error.is_refusal() => Err(error.into()),
+        result => result.context("cannot follow the command; the cluster continues it"),
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use orch_api_types::orch::PlanStatus;
-use orch_stack::Names;
-use orch_stack::plan::{Action, Effect, Interruption, Kind, Plan, Step, StepState};
-use orch_stack::request::Verb;
+use orch_project::Names;
+use orch_project::plan::{Action, Effect, Interruption, Kind, Plan, Step, StepState};
+use orch_project::request::Verb;
 
 use crate::client::{Client, LogStream, segment};
 use crate::commands::fail_with;

@@ -1,20 +1,18 @@
-//! Sends signals to tasks: for `kill`, for `--timeout`, and to end the run of a scheduled job.
+//! Sends signals to tasks: for `kill` and for `--timeout`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use orch_common::labels::container::PRE_STOP;
-use orch_stack::plan::{Action, Plan, Step, StepState};
+use orch_project::plan::{Plan, Step, StepState};
 use serde_json::json;
 
 use super::Submission;
 use crate::client::{Client, segment};
-use crate::commands::compose::stored::Source;
 use crate::model::Task;
 use crate::output;
-use crate::progress::snapshot::{lost_nodes, task_view, tasks};
-use crate::spec::schedule;
+use crate::progress::snapshot::{lost_nodes, tasks};
 use crate::stack::NAMESPACE;
 
 /// Follows the steps of a plan that wait for tasks to exit.
@@ -51,7 +49,6 @@ impl<'a> Sender<'a> {
 
     async fn send(&mut self, index: usize, step: &Step) -> Result<()> {
         let project = &self.submission.project;
-        let is_new = !self.since.contains_key(&index);
         let elapsed = self
             .since
             .entry(index)
@@ -61,13 +58,7 @@ impl<'a> Sender<'a> {
             .submission
             .stop_timeout
             .map(|seconds| Duration::from_secs(seconds.into()));
-        let is_late = timeout.is_some_and(|timeout| elapsed >= timeout);
-        let service = project.services.get(&step.name);
-        // The leader does that itself.
-        let ends_run = step.action == Action::Stop
-            && matches!(project.source, Source::Labels(_))
-            && service.is_some_and(|service| schedule::is_asked(&service.spec.labels));
-        if !is_late && !ends_run {
+        if timeout.is_none_or(|timeout| elapsed < timeout) {
             return Ok(());
         }
         let lost = lost_nodes(self.client).await?;
@@ -85,11 +76,7 @@ impl<'a> Sender<'a> {
                     .any(|baseline| baseline.live.contains(&task.id))
         });
         for task in &left {
-            if is_late || elapsed >= task_view(task).stop_time {
-                signal(self.client, task, "SIGKILL").await?;
-            } else if is_new {
-                signal(self.client, task, "SIGTERM").await?;
-            }
+            signal(self.client, task, "SIGKILL").await?;
         }
         Ok(())
     }

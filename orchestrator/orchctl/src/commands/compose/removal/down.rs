@@ -3,28 +3,29 @@
 use anyhow::{Result, ensure};
 use orch_api_types::orch::NodeVolume;
 use orch_common::labels::placement::FAILOVER;
-use orch_stack::Names;
-use orch_stack::graph::Graph;
-use orch_stack::labels::{ANONYMOUS, PROJECT, is_of_replica, owner_of_anonymous};
-use orch_stack::record::OwnedVolume;
-use orch_stack::request::{Operation, Removal};
-use orch_stack::selection::Selection;
-use orch_stack::teardown::Teardown;
+use orch_project::Names;
+use orch_project::graph::Graph;
+use orch_project::labels::{ANONYMOUS, PROJECT, is_of_replica, owner_of_anonymous};
+use orch_project::record::OwnedVolume;
+use orch_project::request::{Operation, Removal};
+use orch_project::selection::Selection;
+use orch_project::teardown::Teardown;
 
-use super::plans::{self, Submission};
-use super::stored::{STORED_STACKS, Source, StoredProject};
-use super::target::Target;
 use super::teardown::{self, BuiltImages, image_of, may_mount, pushed_images};
-use super::tool::{self, Tool};
-use super::{Cluster, dry_run, lifecycle, orphans};
 use crate::args::{ComposeDown, ComposeRm, ProjectFlags, RemovedImages};
 use crate::client::{self, Client};
+use crate::commands::compose::deploy::{dry_run, orphans};
+use crate::commands::compose::plans::{self, Submission};
+use crate::commands::compose::stored::StoredProject;
+use crate::commands::compose::target::Target;
+use crate::commands::compose::tool::{self, Tool};
+use crate::commands::compose::{Cluster, lifecycle};
 use crate::commands::stack;
 use crate::model::Service;
 use crate::progress::sleep;
 use crate::{input, output};
 
-pub(super) async fn down(
+pub(crate) async fn down(
     cluster: &Cluster,
     flags: &ProjectFlags,
     args: &ComposeDown,
@@ -92,7 +93,7 @@ async fn down_all(
     let mut lines = teardown::lines(&project, &listed);
     lines.extend(built.lines());
     teardown::mention_kept(&listed);
-    if lines.is_empty() && matches!(project.source, Source::Leader(0)) {
+    if lines.is_empty() && project.version == 0 {
         output::diagnostic(&format!("Nothing found in stack: {name}"));
         return Ok(());
     }
@@ -146,11 +147,6 @@ async fn find_all(
     let (mut project, whole) = (
         StoredProject::read(client, name).await?,
         Selection::default(),
-    );
-    ensure!(
-        project.level >= STORED_STACKS,
-        "down --all needs feature level {STORED_STACKS}: upgrade all nodes, or use --volumes and \
-         --rmi instead"
     );
     let found = project.ask_nodes(client).await?;
     found
@@ -222,7 +218,7 @@ fn mention_rest(project: &StoredProject, removal: &Removal) {
     }
 }
 
-pub(super) async fn rm(cluster: &Cluster, target: &Target, args: &ComposeRm) -> Result<()> {
+pub(crate) async fn rm(cluster: &Cluster, target: &Target, args: &ComposeRm) -> Result<()> {
     let client = &cluster.client;
     if args.stop {
         lifecycle::stop(cluster, target, None).await?;

@@ -5,14 +5,14 @@
 
 use anyhow::{Result, ensure};
 use orch_api_types::orch::{Sleep, SleepPhase, StackVolumes};
-use orch_stack::graph::Graph;
-use orch_stack::request::{Operation, Removal};
+use orch_project::graph::Graph;
+use orch_project::request::{Operation, Removal};
 
-use super::plans::{self, Submission};
-use super::stored::{StoredProject, nanoseconds};
 use super::teardown;
 use crate::args::StackPrune;
 use crate::client::Client;
+use crate::commands::compose::plans::{self, Submission};
+use crate::commands::compose::stored::StoredProject;
 use crate::commands::{fail_with, warn};
 use crate::stack::full_name;
 use crate::{input, output, view};
@@ -85,7 +85,8 @@ async fn list(client: &Client, sleep: &Sleep, args: &StackPrune) -> Result<Optio
     }
     let mut teardown = teardown::find(client, &project, &found).await?;
     let removal = &mut teardown.removal;
-    removal.asleep_since = Some(nanoseconds(&sleep.since)?);
+    let since: jiff::Timestamp = sleep.since.parse()?;
+    removal.asleep_since = Some(since.as_nanosecond().try_into()?);
     removal.forgets_data = args.volumes;
     removal.forgets_project &= args.volumes && args.images;
     for names in [

@@ -2,14 +2,14 @@
 
 use anyhow::{Result, bail};
 use orch_api_types::orch::StackVolumes;
-use orch_stack::Names;
-use orch_stack::labels::{HOME_SUFFIX, PROJECT, is_of_replica};
-use orch_stack::teardown::{KeepReason, Shared, Teardown};
+use orch_project::Names;
+use orch_project::labels::{HOME_SUFFIX, PROJECT, is_of_replica};
+use orch_project::teardown::{KeepReason, Teardown};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::stored::{STORED_STACKS, StoredProject};
 use crate::client::{Client, segment};
+use crate::commands::compose::stored::StoredProject;
 use crate::commands::image::{self, Engine};
 use crate::model::Service;
 use crate::output;
@@ -20,34 +20,16 @@ pub async fn find(
     project: &StoredProject,
     found: &StackVolumes,
 ) -> Result<Teardown> {
-    let is_stored = project.level >= STORED_STACKS;
-    let shared = if is_stored {
-        let path = format!("/stacks/{}/shared", segment(&project.name));
-        client.get_orch(&path).json().await?
-    } else {
-        shared_with_visible_services(client, project).await?
-    };
+    let path = format!("/stacks/{}/shared", segment(&project.name));
+    let shared = client.get_orch(&path).json().await?;
     let mut record = project.record.clone();
     if !record.images.is_empty() {
         record.images = &record.images & &pushed_images(client).await?;
     }
     let on_nodes = found.volumes.iter().map(|copy| copy.name.clone()).collect();
     let mut teardown = Teardown::new(&project.name, &record, &shared, &on_nodes);
-    teardown.removal.forgets_project = is_stored;
+    teardown.removal.forgets_project = true;
     Ok(teardown)
-}
-
-async fn shared_with_visible_services(client: &Client, project: &StoredProject) -> Result<Shared> {
-    let mut shared = Shared::default();
-    for service in client.get("/services").json::<Vec<Service>>().await? {
-        if !project.services.contains_key(&service.spec.name) {
-            let volumes = project.record.volumes.keys();
-            let mounted = volumes.filter(|volume| may_mount(&service, volume));
-            shared.volumes.extend(mounted.cloned());
-            shared.images.insert(image_of(&service).to_owned());
-        }
-    }
-    Ok(shared)
 }
 
 /// Whether some replica of a service has this volume.

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use orch_compose::{Node, Source};
+use orch_stack_file::{Node, Source};
 use serde::Serialize;
 use serde_json::json;
 
 use super::{Tool, UNREADABLE, first_file};
-use crate::commands::compose::env_files::Environments;
+use crate::commands::compose::deploy::env_files::Environments;
 use crate::project::Project;
 
 /// Limit of nested includes. Compose has refused cycles already.
@@ -247,7 +247,7 @@ fn load(files: &[PathBuf], directory: &Path, includes: &[Include], loaded: &mut 
 
 fn parse(file: &Path) -> Option<Node> {
     let bytes = &std::fs::read(file).ok()?;
-    orch_compose::parse(Source { name: "", bytes }).ok()
+    orch_stack_file::parse(Source { name: "", bytes }).ok()
 }
 
 #[cfg(test)]

@@ -199,12 +199,12 @@ fn image_that_is_not_resolved_again_keeps_its_digest_and_platforms() {
 
 fn job_stack() -> Stack {
     let bytes = b"services: {migrate: {image: x, deploy: {mode: replicated-job}}}";
-    let options = orch_compose::Options {
+    let options = orch_stack_file::Options {
         folder: Path::new("/"),
         variables: &|_| None,
         interpolate: true,
     };
-    let document = orch_compose::load(&[orch_compose::Source { name: "", bytes }], options);
+    let document = orch_stack_file::load(&[orch_stack_file::Source { name: "", bytes }], options);
     let project = Project {
         name: "shop",
         profiles: &[],

@@ -1,6 +1,6 @@
 //! The ends of a trace, and what is known of the cluster.
 
-use orch_core::ids::NodeId;
+use orch_core::base::ids::NodeId;
 use orch_core::objects::node::{Availability, NodeSpec, NodeState, NodeStatus, Role};
 use orch_core::objects::{Meta, Node};
 use orch_core::store::Change;
@@ -16,7 +16,7 @@ fn known() -> Known {
         gateway: address(1),
     };
     let overlay = network::OverlayNetwork {
-        id: orch_core::ids::NetworkId::from_random(1),
+        id: orch_core::base::ids::NetworkId::from_random(1),
         name: "sandbox".to_owned(),
         subnets: vec![subnet],
         internal: false,

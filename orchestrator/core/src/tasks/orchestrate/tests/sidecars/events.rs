@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::dispatch::Finding;
+use crate::cluster::dispatch::Finding;
 
 #[derive(Debug, Clone, Copy)]
 enum Event {

@@ -6,10 +6,10 @@ use proptest::prelude::*;
 use world::{BAD, GOOD, Site, spec};
 
 use super::*;
-use crate::dispatch::Finding;
-use crate::fixture::faults::with_volume;
-use crate::health::{Health, latest_error};
+use crate::cluster::dispatch::Finding;
+use crate::monitoring::health::{Health, latest_error};
 use crate::objects::service::ServiceMode;
+use crate::testing::fixture::faults::with_volume;
 
 #[test]
 fn bad_version_fails_its_update_and_stops_no_good_task() {

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use orch_stack::labels::{NAMESPACE, PROJECT};
+use orch_project::labels::{NAMESPACE, PROJECT};
 
-use crate::fixture::{Bench, with_labels};
-use crate::ids::ServiceId;
+use crate::base::ids::ServiceId;
 use crate::objects::options::placement::FAILOVER;
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder, UpdateState};
 use crate::objects::task::{ContainerStatus, RestartCondition};
 use crate::objects::{Cause, Check, ServiceSpec, Task};
-use crate::orchestrate::is_settled;
-use crate::orchestrate::tests::{SECOND, update_state, with_restart};
-use crate::task_state::{DesiredState, TaskState};
+use crate::tasks::orchestrate::is_settled;
+use crate::tasks::orchestrate::tests::{SECOND, update_state, with_restart};
+use crate::tasks::task_state::{DesiredState, TaskState};
+use crate::testing::fixture::{Bench, with_labels};
 
 pub(super) const GOOD: &str = "good";
 pub(super) const BAD: [&str; 6] = [

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::*;
-use crate::fitness::{FitnessReport, HostFault, report_fitness};
+use crate::cluster::fitness::{FitnessReport, HostFault, report_fitness};
+use crate::monitoring::problems::of_service;
 use crate::objects::disk::{DiskCopy, DiskState, DiskVolume};
 use crate::objects::node::StorageFault;
 use crate::objects::task::ContainerStatus;
-use crate::problems::of_service;
-use crate::volume_lifecycle::recovery::{lost_volumes, undecided};
+use crate::volumes::volume_lifecycle::recovery::{lost_volumes, undecided};
 
 impl Bench {
     /// The first node reports a fault of this age.

@@ -1,0 +1,6 @@
+//! Compose projects and stacks.
+
+pub mod sleep;
+pub mod stack_rights;
+pub mod stack_volumes;
+pub mod stacks;

@@ -1,0 +1,111 @@
+//! Tests of single steps. `golden.rs` in the crate `daemon` reads the real data of each release.
+
+use rmpv::Value;
+
+use super::fields::Fields;
+use crate::base::codec;
+use crate::base::time::Timestamp;
+use crate::objects::{Cause, Level, Reason, Task};
+use crate::store::{Change, Object, State, decode_entry, decode_state, header};
+use crate::tasks::task_state::TaskState;
+use crate::testing::fixture::{Bench, service_spec};
+
+fn value_of(content: &impl serde::Serialize) -> Value {
+    let bytes = codec::append(Vec::new(), content).unwrap();
+    rmpv::decode::read_value(&mut bytes.as_slice()).unwrap()
+}
+
+fn stored(level: u32, content: &Value) -> Vec<u8> {
+    codec::append(header(Level(level)), content).unwrap()
+}
+
+/// A first task, as it is read from an entry of 0.4.0 after `change`.
+fn migrated_task(change: impl FnOnce(&mut Value)) -> Task {
+    let mut bench = Bench::with_nodes(1);
+    let service = bench.create(service_spec("web", 1));
+    let task = Task::clone(&bench.tasks(&service)[0]);
+    let mut put = value_of(&Change::Put(task.into()));
+    change(put.field_mut("Put").unwrap().field_mut("Task").unwrap());
+    let changes = decode_entry(&stored(4, &Value::Array(vec![put]))).unwrap();
+    let [Change::Put(Object::Task(task))] = &changes[..] else {
+        panic!("{changes:?}")
+    };
+    Task::clone(task)
+}
+
+#[test]
+fn old_task_gets_its_reason() {
+    let reason = |task: Task| (task.reason(), task.takes_over);
+    assert_eq!(reason(migrated_task(|_| ())), (None, false));
+    let moved = migrated_task(|task| task.set("takeover", "Move"));
+    assert_eq!(reason(moved), (Some(Reason::Move), true));
+    let canary = migrated_task(|task| task.set("is_canary", true));
+    assert_eq!(reason(canary), (Some(Reason::Canary), false));
+    let delay = value_of(&Timestamp::from_nanos(1));
+    let restarted = migrated_task(|task| task.set("not_before", delay));
+    assert_eq!(reason(restarted), (Some(Reason::Restart), false));
+}
+
+#[test]
+fn old_status_gets_the_cause_of_its_texts() {
+    use TaskState::{Failed, Pending, Preparing, Rejected, Running, Starting};
+    let killed = "task: non-zero exit (137)";
+    #[rustfmt::skip]
+    let cases = [
+        (Pending, "", "no suitable node", Some(Cause::Unschedulable)),
+        (Pending, "", "waiting for the node with its data (n1)", Some(Cause::WaitsForRecovery)),
+        (Pending, "", "waiting for room on the node with its data", Some(Cause::WaitsForRoom)),
+        (Pending, "", "waiting for volume db: lost", Some(Cause::WaitsForVolume)),
+        (Pending, "", "waiting for volume db: the target of its move refuses the task: full",
+            Some(Cause::RefusedByTarget)),
+        (Preparing, "pulling image: 40 %", "", Some(Cause::Pulling)),
+        (Preparing, "loading image", "", Some(Cause::Fetching)),
+        (Preparing, "preparing", "", None),
+        (Rejected, "preparing", "No such image", Some(Cause::NotStarted)),
+        (Rejected, "preparing", "No space left on device", Some(Cause::DiskFull)),
+        (Starting, "starting", "unhealthy container", Some(Cause::NeverHealthy)),
+        (Running, "started", "", None),
+        (Failed, "starting", "no such file", Some(Cause::NotStarted)),
+        (Failed, "started", "unhealthy container", Some(Cause::Unhealthy)),
+        (Failed, "started", killed, Some(Cause::Exited)),
+        (Failed, "started", &format!("{killed}: the container ran out of memory"),
+            Some(Cause::OutOfMemory)),
+        (Failed, "started",
+            &format!("{killed}: Docker Engine stopped the container when it shut down"),
+            Some(Cause::Interrupted)),
+    ];
+    for (state, message, error, cause) in cases {
+        let task = migrated_task(|task| {
+            let status = task.field_mut("status").unwrap();
+            status.set("state", value_of(&state));
+            status.set("message", message);
+            status.set("error", error);
+        });
+        assert_eq!(task.status.cause, cause, "{message} {error}");
+    }
+}
+
+#[test]
+fn old_cluster_gets_the_previous_level_and_its_nodes_keep_theirs() {
+    let bench = Bench::with_nodes(1);
+    let mut state = value_of(&bench.state);
+    state.field_mut("cluster").unwrap().remove("level");
+    let Some(Value::Map(nodes)) = state.field_mut("nodes") else {
+        panic!("a table")
+    };
+    let description = nodes[0].1.field_mut("description").unwrap();
+    description.remove("level");
+    description.remove("orchd");
+    let state = decode_state(&stored(1, &state)).unwrap();
+    assert_eq!(state.level(), Level::PREVIOUS);
+    let node = state.node(&bench.node(0)).unwrap();
+    let description = node.description.as_ref().unwrap();
+    assert_eq!(
+        (description.level, &*description.orchd),
+        (Level(1), "0.1.0")
+    );
+    assert!(!node.reports_copies());
+
+    let again: State = decode_state(&stored(1, &value_of(&state))).unwrap();
+    assert_eq!(again, state, "a repeated migration changes nothing");
+}

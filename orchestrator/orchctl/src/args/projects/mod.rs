@@ -1,0 +1,6 @@
+//! The commands for Compose projects and stacks.
+
+pub(super) mod compose;
+pub(super) mod compose_data;
+pub(super) mod compose_deployed;
+pub(super) mod stack;

@@ -1,0 +1,19 @@
+//! `up`, `run` and `build`: from a project's files to a submitted plan.
+
+pub(super) mod attached;
+pub(super) mod branch;
+pub(super) mod build;
+pub(super) mod check;
+pub(super) mod dry_run;
+pub(super) mod ending;
+pub(super) mod env_files;
+pub(super) mod host;
+pub(super) mod notices;
+pub(super) mod orphans;
+pub(super) mod outline;
+pub(super) mod prepare;
+pub(super) mod run;
+pub(super) mod safeguards;
+pub(super) mod secrets;
+pub(super) mod task;
+pub(super) mod up;
