@@ -1,6 +1,7 @@
 //! What distinguishes this host from a copy of it.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use orch_core::objects::node::HostIdentity;
 use sha2::{Digest, Sha256};
@@ -16,6 +17,14 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub fn name() -> String {
     let name = fs::read_to_string("/proc/sys/kernel/hostname");
     name.unwrap_or_default().trim().to_owned()
+}
+
+/// A host name that two programs share only if a process ID means the same to both: it differs
+/// between machines, between boots, and between PID namespaces.
+pub fn name_of_processes() -> String {
+    let namespace = fs::metadata("/proc/self/ns/pid").map_or(0, |file| file.ino());
+    // Linux allows 64 bytes.
+    format!("{:.32}-{:.12}-{namespace:x}", name(), digest(&[BOOT_ID]))
 }
 
 /// This host's identity, without its engine's id.

@@ -111,7 +111,7 @@ pub fn of_the_host() -> Router<Api> {
         .route("/containers/{id}/json", get(containers::inspect))
         .route("/containers/{id}/start", post(containers::start))
         .route("/volumes/prune", post(prune::volumes))
-        .route("/volumes/{name}", delete(volumes::refuse_removal))
+        .route("/volumes/{name}", delete(volumes::remove_for_docker))
         .route("/build/prune", post(prune::build_cache))
 }
 

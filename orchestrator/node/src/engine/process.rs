@@ -1,6 +1,7 @@
 //! Freezes the processes of a running container, and runs commands in it.
 
 use bollard::exec::{CreateExecOptions, StartExecResults};
+use bollard::query_parameters::InspectContainerOptions;
 use futures_util::TryStreamExt as _;
 use orch_core::objects::options::hooks::Hook;
 
@@ -33,6 +34,15 @@ impl Engine {
             Err(error) if error.to_string().contains("is not paused") => Ok(()),
             result => result.map(drop),
         }
+    }
+
+    /// The process ID of a container that runs, and that the engine does not list as paused.
+    pub(crate) async fn unpaused_process(&self, id: &str) -> Result<Option<i64>, EngineError> {
+        let docker = self.docker(CALL_TIMEOUT)?;
+        let inspect = docker.inspect_container(id, None::<InspectContainerOptions>);
+        let state = found(inspect.await.map_err(self.error()))?.and_then(|seen| seen.state);
+        let unpaused = state.filter(|state| state.paused != Some(true));
+        Ok(unpaused.and_then(|state| state.pid).filter(|pid| *pid > 0))
     }
 
     /// Runs a shell command in a container. Returns its exit code, and the end of its output.

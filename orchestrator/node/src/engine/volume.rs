@@ -47,6 +47,8 @@ pub struct VolumeUser {
     pub is_running: bool,
     /// Whether it is frozen.
     pub is_paused: bool,
+    /// Whether it can write to the volume.
+    pub can_write: bool,
     /// The node and the task whose container it is.
     pub task: Option<(NodeId, TaskId)>,
 }
@@ -149,7 +151,11 @@ impl Engine {
                 let label = |key| found.labels.as_ref()?.get(key);
                 let node = label(labels::NODE_ID).and_then(|id| NodeId::parse(id).ok());
                 let task = label(labels::TASK_ID).and_then(|id| TaskId::parse(id).ok());
+                let mut mounts = found.mounts.iter().flatten();
+                let can_write = mounts
+                    .any(|mount| mount.name.as_deref() == Some(name) && mount.rw != Some(false));
                 Some(VolumeUser {
+                    can_write,
                     task: node.zip(task),
                     name: found.names?.first()?.trim_start_matches('/').to_owned(),
                     id: found.id?,

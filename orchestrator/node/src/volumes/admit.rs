@@ -95,7 +95,7 @@ impl Volumes {
             self.until(|next| !must_wait(task, next)).await;
         }
         for volume in &volumes {
-            self.await_forgotten_tasks(task, &volume.name).await?;
+            self.exclude_other_writers(task, &volume.name).await?;
             if let Some(reason) = self.engine.forgotten_writer(&volume.name).await? {
                 return Err(refusal(volume, reason));
             }
@@ -145,11 +145,26 @@ impl Volumes {
         })
     }
 
+    /// Fails while a container that is no task can write to a volume which the task writes to.
+    ///
     /// A restored cluster does not know the tasks that were created since its backup. This node
-    /// stops them, and their successor must not start beside them.
-    async fn await_forgotten_tasks(&self, task: &Task, volume: &str) -> Result<(), EngineError> {
+    /// stops them, and their successor waits for that.
+    async fn exclude_other_writers(&self, task: &Task, volume: &str) -> Result<(), EngineError> {
         loop {
             let (users, assignment) = (self.engine.volume_users(volume).await?, self.assignment());
+            let mut mounts = task.volume_mounts();
+            let writes = mounts.any(|(name, mount)| name == volume && !mount.read_only);
+            let foreign = users
+                .iter()
+                .find(|user| writes && user.can_write && user.task.is_none());
+            if let Some(VolumeUser { name, .. }) = foreign {
+                let reason = format!(
+                    "container {name} writes to it, and is no task: run \"docker stop {name}\" on {}",
+                    crate::host::name()
+                );
+                let name = volume.to_owned();
+                return Err(SpecError::Volume { name, reason }.into());
+            }
             let is_forgotten = |(node, id): &(NodeId, TaskId)| {
                 *node == self.node
                     && !assignment.tasks.iter().any(|known| known.id == *id)

@@ -50,7 +50,7 @@ impl Volumes {
         let (mut is_known, mut failures) = (false, 0_u32);
         loop {
             let held = self.holding.held.borrow().clone();
-            let wanted = volumes_to_hold(&self.assignment(), &held);
+            let wanted = volumes_to_hold(&self.assignment());
             if !is_known || !wanted.is_empty() || !held.is_empty() {
                 let error = round(self.update_holder()).await.err();
                 is_known = error.is_none();
@@ -63,13 +63,13 @@ impl Volumes {
                     && !wanted.is_empty()
                     && failures.is_power_of_two()
                 {
-                    tracing::warn!(%error, "cannot protect sleeping stacks' volumes from a prune");
+                    tracing::warn!(%error, "cannot protect volumes from a prune");
                 }
             }
             sleep(PAUSE).await;
             tokio::select! {
                 () = self.holding.created.notified() => {}
-                () = self.until(|next| volumes_to_hold(next, &held) != wanted) => {}
+                () = self.until(|next| volumes_to_hold(next) != wanted) => {}
                 () = tick::wait(CHECK_INTERVAL) => {}
             }
         }
@@ -77,12 +77,12 @@ impl Volumes {
 
     /// Holds those of these volumes that need it, without waiting for the loop's next round.
     ///
-    /// Call this before a task stops, and before a new copy is complete. A stack can fall asleep
+    /// Call this before a task stops, and before a new copy is complete. A task can stop
     /// right after its deployment, and a small volume moves in less than a [`PAUSE`].
     pub(crate) async fn hold_now(&self, volumes: &BTreeSet<String>) {
         let held = self.holding.held.borrow().clone();
         let unheld = volumes - &held;
-        if unheld.is_empty() || unheld.is_disjoint(&volumes_to_hold(&self.assignment(), &held)) {
+        if unheld.is_empty() || unheld.is_disjoint(&volumes_to_hold(&self.assignment())) {
             return;
         }
         let updated = timeout(HOLD_TIMEOUT, self.update_holder()).await;
@@ -112,10 +112,9 @@ impl Volumes {
 
     /// Leaves one holder with the right volumes, or none. The others go only once that one runs.
     async fn replace_holders(&self, mut old: Vec<Holder>, except: &BTreeSet<String>) -> Result<()> {
-        let held = BTreeSet::from_iter(old.iter().flat_map(|holder| holder.volumes.clone()));
         let wanted = match self.assigned.borrow().as_deref() {
-            Some(assignment) => volumes_to_hold(assignment, &held),
-            None => held,
+            Some(assignment) => volumes_to_hold(assignment),
+            None => BTreeSet::from_iter(old.iter().flat_map(|holder| holder.volumes.clone())),
         };
         let wanted = self.mountable(&wanted - except).await?;
         let is_right = |holder: &Holder| holder.is_running && holder.volumes == wanted;

@@ -9,7 +9,7 @@
 //! | `admit` | checks a volume before a task uses it |
 //! | `keeper` | carries out the records, and reports where the disk differs |
 //! | `disposal` | deletes copies, on fresh evidence |
-//! | `holder` | keeps the engine from pruning the volumes of stacks that sleep |
+//! | `holder` | keeps the engine from pruning volumes |
 //! | `removal` | removes whole volumes for a user |
 //! | `worker` | runs this node's operations, and reports their progress |
 //! | `copier`, `source`, `protocol` | the two ends of a copy, and what they say to each other |

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use tokio::time::{Instant, sleep};
+use orch_core::cluster::dispatch::Assignment;
+use orch_core::objects::operation::VolumeReport;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Volumes;
 use crate::engine::{EngineError, VolumeUser};
@@ -12,6 +14,10 @@ use crate::engine::{EngineError, VolumeUser};
 const POLL: Duration = Duration::from_millis(250);
 /// How long the engine may take to remove the containers of ended tasks.
 const CONTAINER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a change in the cluster may take to reach this node.
+const ASSIGNMENT_LAG: Duration = Duration::from_secs(2);
+/// How long the leader may take to forget a volume.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Volumes {
     /// Why a volume cannot be removed. Changes nothing, but waits until the `deadline` for tasks
@@ -67,6 +73,46 @@ impl Volumes {
         drop(released);
         self.flush_report().await;
         Ok(results)
+    }
+
+    /// Asks the leader to forget a tracked volume, for a client of this node's engine. Returns why
+    /// the volume must stay, or `None` if it may be removed now.
+    ///
+    /// # Errors
+    ///
+    /// When the engine or the managers do not respond.
+    pub async fn request_removal(&self, name: &str) -> Result<Option<String>> {
+        let advice = format!("remove it with \"orchctl volume rm {name}\"");
+        let deadline = Instant::now() + CONTAINER_TIMEOUT;
+        // A service that was removed a moment ago may still be among the users.
+        let is_unused = |next: &Assignment| {
+            let mut record = next.volumes.get(name).into_iter();
+            record.all(|volume| volume.users.is_empty())
+        };
+        if timeout(ASSIGNMENT_LAG, self.until(is_unused))
+            .await
+            .is_err()
+        {
+            return Ok(Some("a service mounts it".to_owned()));
+        }
+        let Some(record) = self.assignment().volumes.get(name).cloned() else {
+            return Ok(Some(format!("it has data of a cluster: {advice}")));
+        };
+        if record.nodes().any(|node| *node != self.node) {
+            return Ok(Some(format!("other nodes have copies of it: {advice}")));
+        }
+        if let Some(obstacle) = self.obstacle_to_removal(name, deadline).await? {
+            return Ok(Some(obstacle));
+        }
+        let request = VolumeReport::RemovalRequested {
+            name: name.to_owned(),
+        };
+        self.client.report_storage(&[request]).await?;
+        let forgotten = self.until(|next| !next.volumes.contains_key(name));
+        Ok(match timeout(GRANT_TIMEOUT, forgotten).await {
+            Ok(()) => None,
+            Err(_) => Some(format!("the cluster still tracks it: {advice}")),
+        })
     }
 
     async fn remove_with_history(&self, name: &str) -> Result<()> {

@@ -66,6 +66,7 @@ pub(super) struct Sandbox {
     view: Option<View>,
     is_isolated: bool,
     grace_period: Option<Duration>,
+    host_name: Option<String>,
 }
 
 /// A program that is stopped when this is dropped.
@@ -107,6 +108,7 @@ impl Sandbox {
             view,
             is_isolated: false,
             grace_period: None,
+            host_name: None,
         }
     }
 
@@ -123,6 +125,14 @@ impl Sandbox {
     pub(super) fn with_grace_period(self, period: Duration) -> Self {
         Self {
             grace_period: Some(period),
+            ..self
+        }
+    }
+
+    /// Makes the program see another host name.
+    pub(super) fn with_host_name(self, name: String) -> Self {
+        Self {
+            host_name: Some(name),
             ..self
         }
     }
@@ -207,8 +217,12 @@ impl Sandbox {
         result.await.map_err(io::Error::other)?
     }
 
-    /// Changes the mounts, the root and the working directory of this thread only.
+    /// Changes the host name, the mounts, the root and the working directory of this thread only.
     fn enter(&self) -> io::Result<()> {
+        if let Some(name) = &self.host_name {
+            unshare(CloneFlags::CLONE_NEWUTS)?;
+            nix::unistd::sethostname(name)?;
+        }
         let Some(view) = &self.view else {
             return Ok(());
         };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{Request, StatusCode};
@@ -173,19 +173,28 @@ pub(super) fn not_found(name: &str) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, format!("volume {name} not found"))
 }
 
-/// `DELETE /volumes/{name}`: the engine would delete a tracked volume's only data, or old copies.
-pub async fn refuse_removal(
+/// `DELETE /volumes/{name}`. A tracked volume goes only when the leader has agreed.
+pub async fn remove_for_docker(
     State(api): State<Api>,
     Path(name): Path,
     request: Request<Body>,
 ) -> Result<Response, ApiError> {
-    if let Some(volumes) = api.daemon.volumes()
-        && volumes.guarded().await?.contains(&name)
-    {
-        let message = format!(
-            "volume {name} is tracked by the cluster: remove it with \"orchctl volume rm {name}\""
-        );
+    let Some(volumes) = api.daemon.volumes() else {
+        return proxy::forward(&api.upstream, request).await;
+    };
+    if !volumes.guarded().await?.contains(&name) {
+        return proxy::forward(&api.upstream, request).await;
+    }
+    let failed = |error| ApiError::unavailable(format!("cannot remove volume {name}: {error:#}"));
+    if let Some(reason) = volumes.request_removal(&name).await.map_err(failed)? {
+        let message = format!("remove {name}: volume is in use - {reason}");
         return Err(ApiError::new(StatusCode::CONFLICT, message));
     }
-    proxy::forward(&api.upstream, request).await
+    for result in remove_here(&api, [name.clone()].into())
+        .await?
+        .into_values()
+    {
+        result.map_err(failed)?;
+    }
+    Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -24,7 +24,7 @@ use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 
 pub use claims::switches;
-pub use here::{inventory, node_routes, refuse_removal, remove_here};
+pub use here::{inventory, node_routes, remove_for_docker, remove_here};
 pub use paused::hold_exec;
 pub use removal::obstacles_to_removal;
 

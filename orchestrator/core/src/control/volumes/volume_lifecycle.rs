@@ -12,7 +12,7 @@ use crate::objects::operation::Request;
 use crate::objects::options::volumes::{POLICY, Policy};
 use crate::objects::volume::{CopyStatus, CurrentCopy, Fate};
 use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
-use crate::store::{ObjectKey, State, Tx};
+use crate::store::{State, Tx};
 use crate::tasks::orchestrate;
 use crate::volumes::volume_binding::{self, Group};
 use crate::volumes::volume_lifecycle::{self, RestoreRequest, clones, recovery};
@@ -314,9 +314,7 @@ pub fn check_volume_removal(state: &State, name: &str) -> Result<(), ControlErro
 
 fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
     check_volume_removal(tx, &name)?;
-    volume_binding::drop_claims(tx, &name);
-    volume_lifecycle::note_removal(tx, &name);
-    tx.remove(ObjectKey::Volume(name));
+    volume_lifecycle::remove_record(tx, name);
     Ok(())
 }
 

@@ -342,6 +342,11 @@ pub enum VolumeReport {
         /// The lease.
         id: LeaseId,
     },
+    /// A user wants to delete a volume at this node. The node does so once its record is gone.
+    RemovalRequested {
+        /// The volume.
+        name: String,
+    },
 }
 
 /// What a node has found out about a copy.

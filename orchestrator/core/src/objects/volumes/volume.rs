@@ -74,7 +74,7 @@ pub struct Volume {
     /// What its data lacks, if that is from an automatic recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
-    /// Whether `compose stop` has stopped one of its users.
+    /// Whether `compose stop` has stopped one of its users. Only nodes with 0.6.0 read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stopped_user: bool,
 }

@@ -212,7 +212,7 @@ pub(super) fn follow_readers(tx: &mut Tx<'_>, name: &String) {
 }
 
 /// Call this before a user removes a volume's record. See [`was_removed`].
-pub(crate) fn note_removal(tx: &mut Tx<'_>, name: &String) {
+pub(super) fn note_removal(tx: &mut Tx<'_>, name: &String) {
     let Some((volume, cluster)) = tx.volume(name).zip(tx.cluster()) else {
         return;
     };

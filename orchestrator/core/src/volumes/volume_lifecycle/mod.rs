@@ -63,7 +63,6 @@ pub(crate) use eligibility::last_backup;
 pub use eligibility::recovery_gap;
 pub(crate) use first_backup::accept_without_backup;
 pub use first_backup::describe_passed_over;
-pub(crate) use history::note_removal;
 pub(crate) use leases::change_revocation;
 pub use leases::{LeaseTimer, grants};
 pub(crate) use new_secrets::{check_backup_target, check_new_file};
@@ -85,7 +84,7 @@ use crate::base::refusal::ControlError;
 use crate::base::scope::{Scope, Unit};
 use crate::objects::Volume;
 use crate::objects::operation::{CopyEvent, VolumeReport};
-use crate::store::{State, Tx};
+use crate::store::{ObjectKey, State, Tx};
 use crate::volumes::volume_binding::Group;
 
 /// What a volume can wait for that depends on volumes and services outside of its group.
@@ -175,11 +174,32 @@ pub fn report(tx: &mut Tx<'_>, node: &NodeId, reports: Vec<VolumeReport>) {
                 operations::report(tx, node, (&id, phase), event);
             }
             VolumeReport::LeaseEnforced { name, id } => leases::confirm(tx, node, &name, &id),
+            VolumeReport::RemovalRequested { name } => grant_removal(tx, node, name),
             VolumeReport::Retention { name, error } => {
                 repositories::report_retention(tx, node, &name, error);
             }
         }
     }
+}
+
+/// Lets a node delete a volume that no service uses and no other node has. An old copy elsewhere
+/// would bring deleted data back.
+fn grant_removal(tx: &mut Tx<'_>, node: &NodeId, name: String) {
+    let is_removable = tx.volume(&name).is_some_and(|volume| {
+        volume.nodes().all(|other| other == node)
+            && volume.operation.is_none()
+            && !volume.is_unverified
+    });
+    if is_removable && users_by_volume(tx, [name.as_str()]).is_empty() {
+        remove_record(tx, name);
+    }
+}
+
+/// Forgets a volume whose copies are about to be deleted.
+pub(crate) fn remove_record(tx: &mut Tx<'_>, name: String) {
+    crate::volumes::volume_binding::drop_claims(tx, &name);
+    history::note_removal(tx, &name);
+    tx.remove(ObjectKey::Volume(name));
 }
 
 /// The copies that are gone. One that is also reported as found has refused its deletion.

@@ -194,7 +194,7 @@ fn remove_former_users(state: &State, volume: &mut Volume) {
     });
 }
 
-/// With Docker Compose, a stopped container keeps its volumes from a prune. Here, nodes hold them.
+/// Only nodes with 0.6.0 read this, to hold the volumes of stopped projects.
 fn note_stopped_users(state: &State, volume: &mut Volume) {
     let mut services = volume
         .users

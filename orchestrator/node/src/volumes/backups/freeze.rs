@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,6 +19,8 @@ use crate::engine::{Engine, EngineError};
 use crate::options::Options;
 use crate::volumes::{Volumes, sandbox};
 
+/// Where a host with cgroup v2 mounts it.
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 const PAUSE_ATTEMPTS: usize = 20;
 const PAUSE_RETRY_DELAY: Duration = Duration::from_millis(100);
 const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -88,6 +90,7 @@ async fn pause(engine: &Engine, id: &str, deadline: Instant) -> Result<(), Engin
     for _ in 1..PAUSE_ATTEMPTS {
         match engine.pause_container(id).await {
             Err(EngineError::Refused(_)) if Instant::now() < deadline => {
+                thaw_cgroup(engine, id).await;
                 tokio::time::sleep(PAUSE_RETRY_DELAY).await;
             }
             result => return result,
@@ -104,7 +107,35 @@ async fn thaw(engine: &Engine, containers: &[String]) {
                 Ok(()) | Err(_) => break,
             }
         }
+        thaw_cgroup(engine, id).await;
     }
+}
+
+/// Withdraws a request to freeze that the engine knows nothing of. With cgroup v2, runc leaves it
+/// in place when a pause times out (`fs2/freezer.go`), and the engine then refuses to unpause.
+async fn thaw_cgroup(engine: &Engine, id: &str) {
+    let Ok(Some(pid)) = engine.unpaused_process(id).await else {
+        return;
+    };
+    let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+    let Some(freezer) = freezer_file(&cgroups, id).filter(|file| file.exists()) else {
+        return;
+    };
+    if let Err(error) = std::fs::write(&freezer, "0") {
+        tracing::error!(container = id, %error, "cannot thaw it: write 0 to {}", freezer.display());
+    }
+}
+
+/// The freezer of a container with cgroup v2, from its process's `/proc/PID/cgroup`. A container's
+/// cgroup is named after it, and an init system in it may have moved to one below.
+fn freezer_file(cgroups: &str, id: &str) -> Option<PathBuf> {
+    let own = cgroups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let mut paths = Path::new(own).ancestors();
+    let container = paths.find(|path| {
+        let name = path.file_name().unwrap_or_default();
+        name.to_string_lossy().contains(id)
+    })?;
+    Some(Path::new(CGROUP_ROOT).join(container).join("cgroup.freeze"))
 }
 
 /// Forgets the containers when the backup ends or is dropped.
@@ -300,6 +331,17 @@ mod tests {
     async fn container_that_waits_for_the_disk_is_paused_by_a_later_attempt() {
         let outcome = pause_after(2, REFUSED, LIMIT).await;
         assert_eq!(outcome, Outcome::PausedAtAttempt(3));
+    }
+
+    #[test]
+    fn freezer_is_that_of_the_container_and_of_no_other_process() {
+        let file = |cgroups| freezer_file(cgroups, "abc");
+        let scope = "/sys/fs/cgroup/system.slice/docker-abc.scope/cgroup.freeze";
+        let expected = Some(PathBuf::from(scope));
+        assert_eq!(file("0::/system.slice/docker-abc.scope\n"), expected);
+        assert_eq!(file("0::/system.slice/docker-abc.scope/init\n"), expected);
+        assert_eq!(file("0::/system.slice/ssh.service\n"), None);
+        assert_eq!(file("7:freezer:/docker/abc\n0::/\n"), None);
     }
 
     #[tokio::test]

@@ -335,7 +335,7 @@ impl Restic {
         let mut exit = self.attempt(run).await?;
         while let Some(lock) = exit.lock() {
             self.progress.awaited_lock.send_replace(Some(lock));
-            // It removes only stale locks: old ones, and those of this host's dead processes.
+            // It removes only stale locks: old ones, and those of this boot's dead processes.
             let unlock = Run::new(&["unlock"], Timeouts::QUERY);
             let unlocked = self.attempt(&unlock).await?;
             exit = self.attempt(run).await?;

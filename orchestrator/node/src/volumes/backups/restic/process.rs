@@ -153,7 +153,11 @@ impl<'a> Run<'a> {
     }
 
     async fn spawn(&self, options: &Options, repository: &Repository) -> Result<Program> {
-        let sandbox = Sandbox::open(options, self.view.clone()).with_grace_period(GRACE_PERIOD);
+        // restic takes a lock for stale if it has this host name, and no process here has its ID.
+        // It finds that out with SIGHUP.
+        let sandbox = Sandbox::open(options, self.view.clone())
+            .with_grace_period(GRACE_PERIOD)
+            .with_host_name(crate::host::name_of_processes());
         let mut command = sandbox.command("restic");
         let cache = std::path::absolute(options.state_dir.join("agent/restic"))?;
         command
