@@ -97,7 +97,11 @@ pub(crate) fn age(tx: &mut Tx<'_>) -> Option<Timestamp> {
         // A time in the future is from before the clock was set back.
         let since = outage.since.min(now);
         let is_long = outage.is_long || alarm.has_elapsed(since, long, now);
-        Outage { since, is_long }
+        Outage {
+            since,
+            is_long,
+            ..outage
+        }
     });
     alarm.earliest
 }

@@ -255,14 +255,14 @@ fn end_backups(tx: &mut Tx<'_>) {
     }
 }
 
-/// Stands in for the leader's timer and probes.
+/// Stands in for the leader's timer.
 fn expire_leases(tx: &mut Tx<'_>, node: &NodeId) {
     let owned = tx
         .volumes_on(node)
         .filter(|volume| volume.owner() == Some(node));
     for name in Vec::from_iter(owned.map(|volume| volume.name.clone())) {
         volume_lifecycle::change_revocation(tx, &name, |revocation| {
-            (revocation.has_expired, revocation.host_answers) = (true, Some(false));
+            revocation.has_expired = true;
         });
     }
 }

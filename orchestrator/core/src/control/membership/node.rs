@@ -104,7 +104,9 @@ pub fn record_finding(tx: &mut Tx<'_>, id: &NodeId, finding: Finding) {
     if node.status.state != state || node.status.message != message {
         let mut node = Node::clone(node);
         node.status.state = state;
-        let outage = node.outage.unwrap_or_else(|| outage_of(tx, finding));
+        let mut outage = node.outage.unwrap_or_else(|| outage_of(tx, finding));
+        // Heartbeats count only while the host answers.
+        outage.host_answers = Some(finding == Finding::MissedBeats);
         node.outage = (!node.may_serve()).then_some(outage);
         message.clone_into(&mut node.status.message);
         tx.put(node);
@@ -121,6 +123,7 @@ fn outage_of(tx: &Tx<'_>, finding: Finding) -> Outage {
     Outage {
         since,
         is_long: false,
+        host_answers: None,
     }
 }
 

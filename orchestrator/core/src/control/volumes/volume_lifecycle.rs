@@ -156,7 +156,9 @@ fn track_copies(tx: &mut Tx<'_>, name: &str) {
 
 fn find_idle(state: &State, name: &str) -> Result<Volume, ControlError> {
     let volume = volume_lifecycle::find(state, name)?;
-    match volume_lifecycle::busy(state, &volume) {
+    let unattended = volume_binding::unattended_owner(state, &volume);
+    let unattended = unattended.map(|why| format!("tasks may still write to {name}: {why}"));
+    match volume_lifecycle::busy(state, &volume).or(unattended) {
         Some(reason) => Err(ControlError::FailedPrecondition(reason)),
         None => Ok(volume),
     }
@@ -390,13 +392,15 @@ pub(crate) fn check_removal(state: &State, node: &Node) -> Result<(), ControlErr
     let (host, names) = (node.name(), names.join(", "));
     let way_out = if node.provides_volumes() {
         "Move them".to_owned()
+    } else if node.may_run_unattended() {
+        format!("{host} still answers probes: start its orchd")
     } else if used.iter().any(|volume| has_source(volume)) {
-        format!("Run \"orchctl volume recover {host}\"")
+        format!("If its disk is lost, run \"orchctl volume recover {host}\"")
     } else {
         format!("They have no backup: bring {host} back")
     };
     Err(ControlError::FailedPrecondition(format!(
         "node {host} has the only current data of these volumes: {names}. {way_out}, or remove the \
-         node with --force"
+         node with --force. A host that is added again with its disk brings its data back"
     )))
 }

@@ -63,6 +63,10 @@ pub struct Outage {
     pub since: Timestamp,
     /// Whether it has lasted so long that Docker Swarm would have replaced the node's tasks.
     pub is_long: bool,
+    /// Whether its kernel answers probes; `None` until that is known. The leader keeps this
+    /// current while the node has the current copy of a volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_answers: Option<bool>,
 }
 
 /// A fault that keeps a node from running tasks, such as a dead engine or a stalled disk.
@@ -243,6 +247,12 @@ impl Node {
     /// Whether it has been silent for longer than a reboot or a short outage takes.
     pub fn is_lost(&self) -> bool {
         !self.may_serve() && self.outage.is_none_or(|outage| outage.is_long)
+    }
+
+    /// Whether only its orchd is known to be down, so that its tasks may run and have clients.
+    pub fn may_run_unattended(&self) -> bool {
+        let mut outage = self.outage.iter();
+        self.status.state == NodeState::Down && outage.any(|own| own.host_answers != Some(false))
     }
 
     /// Whether clients may be sent to its tasks.

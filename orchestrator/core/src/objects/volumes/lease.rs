@@ -46,8 +46,6 @@ pub struct Revocation {
     pub since: Timestamp,
     /// Whether the last renewal has run out.
     pub has_expired: bool,
-    /// Whether the node's kernel answers probes; `None` until that is known.
-    pub host_answers: Option<bool>,
     /// Whether a user has canceled the recovery.
     pub is_canceled: bool,
     /// Set once an attempt has failed.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::faults::{has_failed_storage, possible_writer};
+use super::faults::{has_failed_storage, possible_writer, unattended_owner};
 use super::sightings::{self, awaited_nodes};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::planted::{self, Fault};
@@ -268,6 +268,12 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         return without_current_copy(state, volume);
     };
     let host = &current.place.hostname;
+    if let Some(reason) = unattended_owner(state, volume) {
+        return Some(match volume.revocation() {
+            Some(revocation) => format!("its node {host} is down, and {}", revocation.status),
+            None => format!("its node {host} is down, but its tasks may still run: {reason}"),
+        });
+    }
     let (fault, repair) = match (state.node(&current.place.node), &current.fault) {
         (None, _) => (format!("its node {host} was removed"), None),
         (Some(node), _) if !node.may_serve() => (

@@ -1,7 +1,8 @@
 //! Volumes on a node whose orchd answers, but whose engine or disk has failed.
 //!
 //! Such a node may be unable to stop a task. So its volumes are replaced only when each task is
-//! proven gone, or is fenced by a lease that has run out.
+//! proven gone, or is fenced by a lease that has run out. The reverse, a host that answers without
+//! its orchd, keeps its volumes too.
 
 use std::sync::Arc;
 
@@ -81,4 +82,14 @@ pub(crate) fn possible_writer(state: &State, volume: &Volume) -> Option<String> 
     tasks.retain(|task| task.node.as_ref() == Some(&owner.id) && may_still_write(state, task));
     let (service, slot) = tasks.into_iter().find_map(|task| super::replica(task))?;
     Some(format!("{service}.{slot}"))
+}
+
+/// Why a volume must not be replaced although its node is down: its tasks may still take writes,
+/// which would be lost. A rehearsal leaves the hosts of its original alone.
+pub(crate) fn unattended_owner(state: &State, volume: &Volume) -> Option<String> {
+    let owner = state.node(volume.owner()?)?;
+    let host = owner.name();
+    (owner.may_run_unattended() && !state.is_rehearsal()).then(|| {
+        format!("{host} still answers probes, so start or unlock its orchd, or switch it off")
+    })
 }

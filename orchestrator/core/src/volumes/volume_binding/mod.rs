@@ -23,7 +23,9 @@ pub use claims::{claims, describe_switch, switches};
 pub(crate) use claims::{
     drop_claims, follow_owner, follow_removal, follow_report, has_no_data, record_start, replica,
 };
-pub(crate) use faults::{has_failed_storage, is_fenced, may_still_write, possible_writer};
+pub(crate) use faults::{
+    has_failed_storage, is_fenced, may_still_write, possible_writer, unattended_owner,
+};
 pub use group::Group;
 pub use sightings::{Sighting, awaited_nodes, sightings};
 pub(crate) use sightings::{all_sightings, newest};

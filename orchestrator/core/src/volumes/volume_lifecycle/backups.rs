@@ -20,7 +20,7 @@ use crate::objects::timetable::Timetable;
 use crate::objects::volume::BackupPlan;
 use crate::objects::{FileKind, Repository, Service, Volume};
 use crate::store::{State, Tx};
-use crate::volumes::volume_binding::{Group, unavailability};
+use crate::volumes::volume_binding::{Group, unattended_owner, unavailability};
 
 /// A backup is late this long after its time, or at the next time if that is earlier.
 const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
@@ -360,7 +360,11 @@ pub(super) fn restore_source<'a>(
     state: &State,
     names: impl Iterator<Item = &'a String>,
 ) -> Result<Option<NodeId>, String> {
-    let owners = BTreeSet::from_iter(names.filter_map(|name| state.volume(name)?.owner()));
+    let volumes = Vec::from_iter(names.filter_map(|name| state.volume(name)));
+    if let Some(reason) = volumes.iter().find_map(|own| unattended_owner(state, own)) {
+        return Err(format!("its tasks may still write: {reason}"));
+    }
+    let owners = BTreeSet::from_iter(volumes.iter().filter_map(|volume| volume.owner()));
     let nodes = owners.iter().filter_map(|id| state.node(id));
     match Vec::from_iter(nodes.filter(|node| node.may_serve()))[..] {
         [] => Ok(owners.first().copied().cloned()),

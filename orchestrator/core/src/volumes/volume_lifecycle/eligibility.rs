@@ -7,11 +7,11 @@ use crate::base::time::Timestamp;
 use crate::objects::Volume;
 use crate::objects::lease::Loss;
 use crate::objects::lineage::Origin;
-use crate::objects::node::Availability;
+use crate::objects::node::{Availability, NodeState};
 use crate::objects::options::volumes::{RECOVER_MAX_LOSS, Recover};
 use crate::objects::volume::{Fate, Snapshot};
 use crate::store::State;
-use crate::volumes::volume_binding::{Group, possible_writer};
+use crate::volumes::volume_binding::{Group, possible_writer, unattended_owner};
 
 /// How long a new schedule or timeline may wait for its first backup without being a problem.
 const FIRST_BACKUP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -128,14 +128,12 @@ fn volume_obstacle(state: &State, volume: &Volume) -> Option<String> {
         Some(format!(
             "{host} has not confirmed its lease, so its tasks may still be writing"
         ))
+    } else if is_up {
+        Some(format!("{host} may still run its tasks"))
+    } else if node.is_some_and(|node| node.status.state == NodeState::Unreachable) {
+        Some(format!("{host} is being probed"))
     } else {
-        match revocation.host_answers {
-            None => Some(format!("{host} is being probed")),
-            Some(true) => Some(format!(
-                "{host} still answers probes, so start or unlock its orchd, or switch it off"
-            )),
-            Some(false) => None,
-        }
+        unattended_owner(state, volume)
     }
 }
 

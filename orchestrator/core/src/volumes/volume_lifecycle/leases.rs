@@ -1,20 +1,22 @@
-//! Issues, renews and revokes leases, and finds out when a revoked one has run out.
+//! Issues, renews and revokes leases, and finds out when a revoked one has run out. Also keeps
+//! track of whether the hosts of down nodes with volumes still answer.
 //!
 //! A renewal is a linearizable read, and a revocation is an entry of the log. So every renewal was
 //! requested before the revocation was committed, and a leader needs no memory of renewals.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::change;
 use crate::base::ids::{LeaseId, NodeId};
 use crate::base::planted::{self, Fault};
 use crate::base::time::Timestamp;
-use crate::objects::Volume;
 use crate::objects::lease::{Lease, Revocation};
 use crate::objects::node::NodeState;
 use crate::objects::options::volumes::Recover;
 use crate::objects::volume::CopyStatus;
+use crate::objects::{Node, Volume};
 use crate::store::{State, Tx};
 use crate::volumes::lease::{Grant, Grants};
 use crate::volumes::volume_binding::{Group, has_failed_storage};
@@ -85,14 +87,11 @@ fn next_lease(tx: &mut Tx<'_>, group: &Group, volume: &Volume, terms: Recover) -
         revocation: None,
     });
     lease.terms.max_loss = terms.max_loss;
-    let mut revocation = lease.revocation.take().unwrap_or_else(|| Revocation {
+    let revocation = lease.revocation.take().unwrap_or_else(|| Revocation {
         version: tx.version(),
         since: tx.now(),
         ..Revocation::default()
     });
-    if !is_down {
-        revocation.host_answers = None;
-    }
     lease.revocation = is_revoked.then_some(revocation);
     Some(lease)
 }
@@ -150,7 +149,7 @@ struct RevocationKey {
 pub struct LeaseTimer {
     /// When it first saw each revocation committed.
     seen_at: BTreeMap<RevocationKey, Timestamp>,
-    /// The holders that are down, with their missed probes in a row once one has ended.
+    /// The owners of volumes that are down, with their missed probes in a row once one has ended.
     missed: BTreeMap<NodeId, Option<u32>>,
     to_probe: BTreeSet<NodeId>,
     due: Option<Timestamp>,
@@ -162,7 +161,12 @@ impl LeaseTimer {
         let mut changed = state
             .changed_volumes(before)
             .filter_map(|change| change.new);
-        if changed.any(|volume| volume.revocation().is_some()) {
+        let needs_review = |volume: &Arc<Volume>| {
+            let owner = volume.owner().and_then(|id| state.node(id));
+            volume.revocation().is_some() || owner.is_some_and(|node| needs_probes(state, node))
+        };
+        let mut nodes = state.changed_nodes(before).filter_map(|change| change.new);
+        if changed.any(needs_review) || nodes.any(|node| needs_probes(state, node)) {
             self.due.get_or_insert_default();
         }
     }
@@ -193,9 +197,9 @@ impl LeaseTimer {
         let (before, state) = (std::mem::take(self), State::clone(tx));
         let revoked = state.volumes().filter_map(|volume| {
             let length = volume.current_lease()?.terms.after;
-            Some((&volume.name, volume.owner()?, volume.revocation()?, length))
+            Some((&volume.name, volume.revocation()?, length))
         });
-        for (name, owner, revocation, length) in revoked {
+        for (name, revocation, length) in revoked {
             let key = RevocationKey {
                 volume: name.clone(),
                 version: revocation.version,
@@ -204,22 +208,33 @@ impl LeaseTimer {
             let seen_at = before.seen_at.get(&key).copied().unwrap_or(now);
             self.seen_at.insert(key, seen_at);
             self.due = Some(now + REVIEW_PERIOD);
-            let missed = match state.node(owner) {
-                None => Some(PROBES),
-                Some(node) if node.status.state == NodeState::Down => {
-                    let missed = before.missed.get(owner).copied().flatten();
-                    self.missed.insert(owner.clone(), missed);
-                    self.to_probe.insert(owner.clone());
-                    missed
-                }
-                Some(_) => None,
-            };
             change_revocation(tx, name, |revocation| {
                 revocation.has_expired |= now.since(seen_at) >= length + MARGIN;
-                if let Some(missed @ (0 | PROBES..)) = missed {
-                    revocation.host_answers = Some(missed == 0);
-                }
             });
         }
+        for node in state.nodes().filter(|node| needs_probes(&state, node)) {
+            let missed = before.missed.get(&node.id).copied().flatten();
+            self.missed.insert(node.id.clone(), missed);
+            self.to_probe.insert(node.id.clone());
+            self.due = Some(now + REVIEW_PERIOD);
+            if let (Some(missed @ (0 | PROBES..)), Some(mut outage)) = (missed, node.outage) {
+                outage.host_answers = Some(missed == 0);
+                if node.outage != Some(outage) {
+                    tx.put(Node {
+                        outage: Some(outage),
+                        ..Node::clone(node)
+                    });
+                }
+            }
+        }
     }
+}
+
+/// Whether a node is down with data that a user or the leader may want to replace.
+fn needs_probes(state: &State, node: &Node) -> bool {
+    let is_owner = |volume: &Arc<Volume>| volume.owner() == Some(&node.id);
+    node.status.state == NodeState::Down
+        && node.outage.is_some()
+        && !state.is_rehearsal()
+        && state.volumes_on(&node.id).any(is_owner)
 }

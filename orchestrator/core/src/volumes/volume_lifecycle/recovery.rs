@@ -11,7 +11,7 @@ use crate::objects::volume::{CopyStatus, Fate};
 use crate::objects::{Task, Volume, VolumeCopy};
 use crate::store::{State, Tx};
 use crate::tasks::orchestrate;
-use crate::volumes::volume_binding::{self, Group, possible_writer};
+use crate::volumes::volume_binding::{self, Group, possible_writer, unattended_owner};
 
 /// Where a lost volume's data comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,18 +53,23 @@ fn is_lost(state: &State, volume: &Volume) -> bool {
         && volume.unfilled_clone().is_none()
         && (volume_binding::unavailability(state, volume).is_some() || is_missing(state, volume))
         && possible_writer(state, volume).is_none()
+        && unattended_owner(state, volume).is_none()
 }
 
-/// Says for each volume on an unfit node why it does not count as lost yet. `hostname` selects a
-/// node, unless it is empty.
+/// Says for each volume on an unfit or unattended node why it does not count as lost yet.
+/// `hostname` selects a node, unless it is empty.
 pub fn undecided(state: &State, hostname: &str) -> BTreeMap<String, String> {
     let explain = |volume: &Arc<Volume>| {
         let node = state.node(volume.owner()?)?;
-        let (name, host, fault) = (&volume.name, node.name(), node.current_fault()?.label());
+        let (name, host) = (&volume.name, node.name());
         if is_lost(state, volume) || !(hostname.is_empty() || hostname == host) {
             return None;
         }
-        let lease = volume.current_lease();
+        if let Some(reason) = unattended_owner(state, volume) {
+            let reason = format!("{name} is not lost, and its tasks may still write: {reason}");
+            return Some((name.clone(), reason));
+        }
+        let (fault, lease) = (node.current_fault()?.label(), volume.current_lease());
         let is_being_fenced =
             lease.is_some_and(|lease| lease.is_enforced && lease.is_running_out());
         let awaited = match possible_writer(state, volume) {

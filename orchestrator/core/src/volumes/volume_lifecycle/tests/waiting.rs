@@ -3,7 +3,9 @@
 use super::*;
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder};
 use crate::tasks::orchestrate::hindrance;
-use crate::volumes::volume_lifecycle::{Departure, left_behind};
+use crate::volumes::volume_binding::unavailability;
+use crate::volumes::volume_lifecycle::recovery::{lost_volumes, undecided};
+use crate::volumes::volume_lifecycle::{Departure, LeaseTimer, left_behind};
 
 pub(super) fn set_default(bench: &mut Bench, policy: &str) {
     let mut cluster = crate::objects::Cluster::clone(bench.state.cluster().unwrap());
@@ -217,4 +219,40 @@ fn update_joins_a_volume_on_a_drained_node_while_its_move_is_delayed() {
     bench.settle();
     assert_eq!(bench.serving(&worker).node, Some(bench.node(0)));
     assert_eq!(bench.tasks(&worker).len(), 2);
+}
+
+#[test]
+fn volume_is_not_replaced_while_only_the_orchd_of_its_node_is_down() {
+    let (mut bench, _) = Bench::tracking(db("move"));
+    bench.move_to("data", 1).unwrap();
+    bench.copy_all();
+    bench.find(1, Finding::MissedBeats);
+    let (name, node, mut timer) = ("data".to_owned(), bench.node(0), LeaseTimer::default());
+    let mut probe = |bench: &mut Bench, answers: bool| {
+        for _ in 0..5 {
+            let now = bench.now;
+            bench.change(|tx| timer.review(tx, now));
+            for node in timer.take_probes() {
+                timer.probed(&node, answers);
+            }
+            bench.run_for(60);
+        }
+    };
+    let adopt = VolumeCommand::Adopt {
+        name: name.clone(),
+        node,
+        copy: None,
+    };
+    probe(&mut bench, true);
+    assert!(lost_volumes(&bench.state).is_empty());
+    assert_says(&undecided(&bench.state, "")[&name], &["n2 still answers"]);
+    let why = unavailability(&bench.state, &bench.volume(&name)).unwrap();
+    assert!(!why.contains("orchctl volume"), "{why}");
+    for command in [adopt.clone(), VolumeCommand::Forget(name)] {
+        let refusal = bench.command(command).unwrap_err();
+        assert_says(&refusal.to_string(), &["n2 still answers"]);
+    }
+    probe(&mut bench, false);
+    assert_eq!(lost_volumes(&bench.state).len(), 1);
+    bench.command(adopt).unwrap();
 }
