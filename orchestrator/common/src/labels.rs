@@ -115,6 +115,9 @@ pub mod http {
 pub mod volumes {
     /// The `Policy` of a service, and the default of a swarm. The other labels begin with it.
     pub const POLICY: &str = "orch.volumes";
+    /// Whether replicas stay with the host paths and shared storage that they write to: `wait` or
+    /// `prefer`. A swarm has a default for it too.
+    pub const MOUNTS: &str = "orch.volumes.mounts";
     /// The schedule of backups.
     pub const BACKUP: &str = "orch.volumes.backup";
     /// The name of the secret that describes the repository.

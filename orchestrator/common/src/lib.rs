@@ -6,6 +6,7 @@ pub mod cause;
 mod check;
 pub mod failure;
 pub mod hook;
+pub mod host_path;
 pub mod image;
 pub mod labels;
 pub mod text;

@@ -342,6 +342,7 @@ impl Host {
                 id: id.to_string(),
                 hostname: id.to_string(),
                 stop_signal: None,
+                writes_to_volume: false,
                 state,
             },
         );

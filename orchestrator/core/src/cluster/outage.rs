@@ -60,8 +60,9 @@ pub(crate) fn is_overdue(
 
 /// How long a task waits for its node. `None` if it only waits until that is down.
 fn own_delay(state: &State, service: &Service, task: &Task) -> Option<Duration> {
-    let waits_long =
-        (task.spec.is_stateful() || task.runs_once) && !planted::is(Fault::FailOverEarly);
+    let mut container = task.status.container.iter();
+    let has_data = task.spec.is_stateful() || container.any(|own| own.writes_to_volume);
+    let waits_long = (has_data || task.runs_once) && !planted::is(Fault::FailOverEarly);
     // Swarm waits for the restart delay, which users raise to keep two writers apart.
     let restart = task.spec.restart.as_ref().and_then(|policy| policy.delay);
     let extra = restart

@@ -80,6 +80,13 @@ pub enum Expiry {
 }
 
 pub(super) fn run(tx: &mut Tx<'_>, command: TokenCommand) -> Result<(), ControlError> {
+    let may_revoke = matches!(
+        command,
+        TokenCommand::Update(_) | TokenCommand::SetCertificate { .. } | TokenCommand::Remove(_)
+    );
+    if may_revoke {
+        crate::cluster::cluster_backup::save_soon(tx);
+    }
     match command {
         TokenCommand::Create(token) => create(tx, *token)?,
         TokenCommand::Update(change) => update(tx, &change)?,

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use orch_core::base::ids::{ClusterId, NodeId};
 use orch_core::control::{self, InitCluster};
 use orch_core::objects::node::Role;
+use orch_core::objects::options::cluster::protect_data;
 use orchd_cluster::raft::Raft;
 use orchd_trust::pki::ca::{self, CertificateAuthority};
 use orchd_trust::pki::credentials::{Credentials, NodeKey};
@@ -63,8 +64,12 @@ impl Founding {
 
 impl Owner {
     /// Makes this host the first manager of a new cluster.
-    pub(super) async fn init(&mut self, request: InitRequest) -> Result<NodeId, LifecycleError> {
+    pub(super) async fn init(
+        &mut self,
+        mut request: InitRequest,
+    ) -> Result<NodeId, LifecycleError> {
         self.check_outside()?;
+        protect_data(&mut request.spec.labels);
         let plan = Founding::plan(&request, &address::interfaces()?)?;
         let role = preflight::Role {
             data_path_port: plan.data_path_port,

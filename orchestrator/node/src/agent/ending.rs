@@ -63,6 +63,7 @@ mod tests {
             id: "c".to_owned(),
             hostname: String::new(),
             stop_signal: Some(15),
+            writes_to_volume: false,
             state: ContainerState::Running {
                 pid,
                 health: Health::Unchecked,

@@ -208,11 +208,17 @@ fn task_of(labels: &HashMap<String, String>) -> Option<TaskId> {
 fn task_container(answer: ContainerInspectResponse) -> Option<TaskContainer> {
     let config = answer.config?;
     let state = container_state(answer.state?, &config);
+    let mut mounts = answer.mounts.iter().flatten();
+    // Only volumes have a name.
+    let writes_to_volume = mounts.any(|mount| {
+        mount.name.as_ref().is_some_and(|name| !name.is_empty()) && mount.rw == Some(true)
+    });
     Some(TaskContainer {
         task: task_of(config.labels.as_ref()?)?,
         container: Container {
             id: answer.id?,
             hostname: config.hostname.unwrap_or_default(),
+            writes_to_volume,
             stop_signal: stop_signal(config.stop_signal.as_deref()),
             state,
         },

@@ -7,11 +7,11 @@ use std::path::Path;
 
 use orch_api_types::orch::NodeVolume;
 use orch_api_types::{Mount as DeployedMount, ServiceSpec};
+use orch_common::host_path::{is_local_data, is_on_every_node};
 use orch_content::pack::SINGLE_FILE;
 
 use super::directory::{Mode, Shipment};
 use super::mounts::{Mount, Source};
-use super::placement::is_on_every_node;
 use super::swaps::refusal_of_parts;
 use super::{DIRECTORY, FormerMounts, Project, text};
 
@@ -68,6 +68,8 @@ impl Project {
             else {
                 continue;
             };
+            let mut own = before.iter().filter(|(owner, _)| *owner == name);
+            refusals.extend(own.find_map(|(_, old)| other_host_path(name, &mount, old)));
             let is_new =
                 !mount.read_only && !before.iter().any(|(_, old)| self.is_same(&mount, old));
             let others = written.iter().filter(|(_, old)| old.source != source);
@@ -145,6 +147,24 @@ impl Project {
             Source::Anonymous(_) | Source::Memory => false,
         }
     }
+}
+
+/// A path such as `${PWD}/pgdata` changes with the checkout, and the new one has no data.
+fn other_host_path(service: &str, mount: &Mount, old: &DeployedMount) -> Option<String> {
+    let Source::Host(path) = &mount.source else {
+        return None;
+    };
+    let former = Path::new(&old.source);
+    let had_data = old.kind == "bind" && !old.read_only && is_local_data(former);
+    let is_replaced = old.target == mount.target && !mount.read_only && former != path;
+    let (path, former) = (path.display(), former.display());
+    (had_data && is_replaced).then(|| {
+        format!(
+            "services.{service}.volumes has {path} in place of {former}, which has its data. Keep \
+             that path, or copy the data on the node and add \"x-orch: {{moved: {{{path}: \
+             {path}}}}}\" to the Compose file"
+        )
+    })
 }
 
 fn refusal(service: &str, mount: &Mount, old: &DeployedMount) -> Option<String> {

@@ -3,13 +3,13 @@
 //! One that no service mounts has a volume for this command alone. So the command sees the current
 //! local files, and all that is new in the volume afterwards is its own work.
 
+use orch_common::host_path::is_on_every_node;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::Project;
 use super::directory::{Kind, Shipment};
 use super::mounts::{Mount, Source, normalized};
-use super::placement::is_on_every_node;
 
 /// A writable directory of `run --volume`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,35 +5,13 @@ use std::path::{Path, PathBuf};
 
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::NodeVolume;
+use orch_common::host_path::is_on_every_node;
 use orch_common::labels::placement::GROUP;
 use serde_json::{Value, json};
 
 use super::directory::{Mode, Shipment};
 use super::mounts::{Mount, Source};
 use super::{Plan, Project, items, push, text};
-
-/// Paths that every node has, with all that is below them.
-const ON_EVERY_NODE: &[&str] = &[
-    "/dev",
-    "/etc/group",
-    "/etc/hostname",
-    "/etc/hosts",
-    "/etc/localtime",
-    "/etc/machine-id",
-    "/etc/os-release",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/etc/ssl/certs/ca-bundle.crt",
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/timezone",
-    "/lib/modules",
-    "/proc",
-    "/run/dbus",
-    "/run/udev",
-    "/sys",
-    "/usr/share/zoneinfo",
-    "/var/run/dbus",
-];
 
 /// Where a service may run.
 #[derive(Debug, Clone, Default)]
@@ -63,14 +41,6 @@ impl Placement {
             deploy["labels"][GROUP] = json!(group);
         }
     }
-}
-
-/// Whether a mount of a host's path means the same on every node.
-pub(super) fn is_on_every_node(path: &Path, read_only: bool) -> bool {
-    path.ends_with("docker.sock")
-        || path == Path::new("/etc/ssl/certs")
-        || ON_EVERY_NODE.iter().any(|common| path.starts_with(common))
-        || (read_only && path == Path::new("/"))
 }
 
 /// A refusal for each volume that is on another node than the other data of its placement group.

@@ -19,22 +19,14 @@ pub const OVERLAID: &str = "orchctl.compose.overlaid";
 /// Label of such a volume: its service's entry in [`Plan::generations`].
 pub const GENERATION: &str = "orchctl.compose.generation";
 
-/// Lets a service's data follow it, unless its file has a policy or rules that out.
+/// Lets a service's data follow it, unless its file has a policy or it is global.
 pub(super) fn move_by_default(keys: &mut Value) {
     let has_volume = items(&keys["volumes"]).any(|mount| mount["type"] == "volume");
     let deploy = &mut keys["deploy"];
     let is_global = text(&deploy["mode"]).starts_with("global");
-    if has_volume && !starts_first(deploy) && !is_global && deploy["labels"][POLICY].is_null() {
+    if has_volume && !is_global && deploy["labels"][POLICY].is_null() {
         deploy["labels"][POLICY] = json!("move");
     }
-}
-
-/// Whether an update or a rollback runs two tasks in one slot.
-pub(super) fn starts_first(deploy: &Value) -> bool {
-    let configs = ["update_config", "rollback_config"];
-    configs
-        .iter()
-        .any(|config| deploy[config]["order"] == "start-first")
 }
 
 /// A part of a volume's name for a path: readable, and different for different paths.

@@ -28,6 +28,9 @@ const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
 /// A failed backup is repeated after this time, unless the next one is earlier.
 const RETRY_DELAY: Duration = Duration::from_secs(600);
 
+/// Revocations within this time share a backup.
+const REVOCATION_DELAY: Duration = Duration::from_secs(5);
+
 /// What the leader has to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
@@ -120,6 +123,19 @@ pub(crate) fn follow_schedule(tx: &mut Tx<'_>) -> Option<Timestamp> {
     wake_at
 }
 
+/// Brings the next backup forward after a change that a restore must not undo: access was revoked,
+/// or a network was encrypted.
+pub(crate) fn save_soon(tx: &mut Tx<'_>) {
+    let soon = tx.now() + REVOCATION_DELAY;
+    let later = record(tx).filter(|known| known.next_at.is_none_or(|at| at > soon));
+    if let Some(known) = later.filter(|known| known.settings.is_some()).cloned() {
+        tx.put(BackupSchedule {
+            next_at: Some(soon),
+            ..known
+        });
+    }
+}
+
 /// An attempt that begins now.
 pub(crate) fn attempt(tx: &mut Tx<'_>, purpose: Purpose) -> Attempt {
     Attempt {
@@ -174,7 +190,14 @@ pub fn finish(tx: &mut Tx<'_>, id: &BackupId, result: Result<SavedCluster, Strin
             let taken_at = saved.taken_at;
             (record.last, record.error) = (Some(saved), None);
             record.settings = new_settings.or(record.settings);
-            record.next_at = next_time(tx, &record, taken_at);
+            // This backup may lack a revocation during it.
+            let pending = record
+                .next_at
+                .filter(|at| *at > attempt.began_at && *at <= tx.now() + REVOCATION_DELAY);
+            record.next_at = next_time(tx, &record, taken_at)
+                .into_iter()
+                .chain(pending)
+                .min();
         }
         (Err(error), None) => {
             let retry_at = tx.now() + RETRY_DELAY;

@@ -93,6 +93,34 @@ fn pass_until_due(bench: &mut Bench) {
 }
 
 #[test]
+fn revocation_causes_a_backup_even_during_another_one() {
+    let mut bench = scheduled();
+    let revoke = |bench: &mut Bench| {
+        let cluster = bench.state.cluster().unwrap().clone();
+        let mut tokens = cluster.join_tokens.clone();
+        tokens.worker.push('x');
+        let secrets = control::NewSecrets {
+            tokens: Some(tokens),
+            ..Default::default()
+        };
+        let (version, spec) = (cluster.meta.version, cluster.spec.clone());
+        bench
+            .write(|tx| control::update_cluster(tx, version, spec, secrets))
+            .unwrap();
+    };
+    revoke(&mut bench);
+    pass(&mut bench, REVOCATION_DELAY.as_secs());
+    let first = job(&bench.state).unwrap();
+    revoke(&mut bench);
+    end(&mut bench, None);
+    pass(&mut bench, REVOCATION_DELAY.as_secs());
+    assert_ne!(job(&bench.state).unwrap().id, first.id);
+    end(&mut bench, None);
+    pass(&mut bench, HOUR);
+    assert_eq!(job(&bench.state), None);
+}
+
+#[test]
 fn missed_times_begin_one_backup_which_stays_until_it_ends() {
     let mut bench = scheduled();
     assert_eq!(job(&bench.state), None);

@@ -191,6 +191,10 @@ pub fn update_cluster(
     }
     validate::cluster_spec(&spec)?;
     let mut cluster = Cluster::clone(current);
+    let encrypts = spec.options().encrypt_networks && !cluster.spec.options().encrypt_networks;
+    if encrypts || secrets != NewSecrets::default() {
+        crate::cluster::cluster_backup::save_soon(tx);
+    }
     cluster.unlock_key = unlock_key(&spec, cluster.unlock_key, secrets.unlock_key)?;
     if cluster.spec.labels.get(CRON_ZONE) != spec.labels.get(CRON_ZONE) {
         cron::change_zone(tx);

@@ -289,6 +289,7 @@ pub fn remove_node(tx: &mut Tx<'_>, id: &NodeId, force: bool) -> Result<(), Cont
     }
     tx.remove(ObjectKey::Node(id.clone()));
     remember_removed(tx, id);
+    crate::cluster::cluster_backup::save_soon(tx);
     volume_binding::follow_removal(tx, &node);
     Ok(())
 }

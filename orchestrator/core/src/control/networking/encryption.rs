@@ -53,6 +53,7 @@ pub fn switch_encryption(
                 return Err(ControlError::FailedPrecondition(words));
             }
             network.spec.encrypted = Some(EncryptedOption("true".to_owned()));
+            crate::cluster::cluster_backup::save_soon(tx);
         }
         (Switch::Off, true) => network.spec.encrypted = None,
         (Switch::Prepare | Switch::Cancel, _) | (Switch::On, true) | (Switch::Off, false) => {}

@@ -23,6 +23,7 @@ fn find(
         .ok_or_else(|| ControlError::not_found("service", id))?;
     let name = &service.spec.name;
     let claims = state.claims_of(name, slot.map_or(0..=u64::MAX, |slot| slot..=slot));
+    let claims = claims.filter(|claim| !claim.key.is_host_path());
     let claims: Vec<VolumeClaim> = claims.map(|claim| VolumeClaim::clone(claim)).collect();
     if claims.is_empty() {
         let name = slot.map_or_else(|| name.clone(), |slot| format!("{name}.{slot}"));
@@ -116,6 +117,7 @@ pub fn revert_volumes(
 fn revert_group(tx: &mut Tx<'_>, service: &Service, node: &Node) {
     for member in Vec::from_iter(tx.group_of(service).cloned()) {
         let claims = tx.claims_of(&member.spec.name, 0..=u64::MAX);
+        let claims = claims.filter(|claim| !claim.key.is_host_path());
         for mut claim in Vec::from_iter(claims.map(|claim| VolumeClaim::clone(claim))) {
             let has_left = claim.has_left(&node.id);
             claim.switch_to(node);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 pub use orch_common::labels::cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
 
-use super::volumes::{POLICY, Policy};
-use super::{Errors, Labels, OptionError, Parse, options_of, parse_option_time};
+use super::volumes::{MOUNTS, POLICY, Policy};
+use super::{Errors, Labels, OptionError, Parse, Parsed, options_of, parse_option_time};
 use crate::objects::timetable::Zone;
 
 /// The delay in a service's labels, which overrides the swarm's for that service's tasks.
@@ -15,6 +15,15 @@ pub(super) fn host_loss_delay(labels: &Labels) -> Result<Option<Duration>, Optio
             .map_err(|expected| OptionError::value(HOST_LOSS_DELAY, value, expected))
     };
     labels.get(HOST_LOSS_DELAY).map(parse).transpose()
+}
+
+/// Makes the tasks of a new swarm stay with their data, unless its labels say otherwise.
+pub fn protect_data(labels: &mut Parsed<ClusterOptions>) {
+    for (label, policy) in [(POLICY, Policy::Move), (MOUNTS, Policy::Wait)] {
+        if !labels.contains_key(label) {
+            labels.insert(label.to_owned(), policy.as_str().to_owned());
+        }
+    }
 }
 
 /// The options of a swarm.
@@ -29,6 +38,8 @@ pub struct ClusterOptions {
     pub cron_zone: Zone,
     /// The policy of services that name none, where that is possible.
     pub volumes: Policy,
+    /// The same for host paths and shared storage.
+    pub mounts: Policy,
 }
 
 impl Default for ClusterOptions {
@@ -39,6 +50,7 @@ impl Default for ClusterOptions {
             encrypt_networks: false,
             cron_zone: Zone::default(),
             volumes: Policy::default(),
+            mounts: Policy::default(),
         }
     }
 }
@@ -62,6 +74,7 @@ impl ClusterOptions {
             HOST_LOSS_DELAY => self.host_loss_delay = parse_option_time(value).map_err(refuse)?,
             CRON_ZONE => self.cron_zone = Zone::parse(value).map_err(refuse)?,
             POLICY => self.volumes = Policy::parse(value).map_err(refuse)?,
+            MOUNTS => self.mounts = Policy::parse_for_mounts(value).map_err(refuse)?,
             ENCRYPT_NETWORKS => {
                 let parsed = value.parse().map_err(|_| refuse("\"true\" or \"false\""));
                 self.encrypt_networks = parsed?;
@@ -78,7 +91,6 @@ impl ClusterOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::objects::options::Parsed;
 
     fn parsed(label: &str, value: &str) -> Result<ClusterOptions, String> {
         let labels = Labels::from([(label.to_owned(), value.to_owned())]);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use orch_common::labels::volumes::{
-    BACKUP, CONSISTENCY, HOOK, KEEP, MAX_PAUSE, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS,
+    BACKUP, CONSISTENCY, HOOK, KEEP, MAX_PAUSE, MOUNTS, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS,
     REPOSITORY, VERIFY,
 };
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::{Errors, Labels, OptionError, Parse, parse_option_time};
 use crate::objects::timetable::Timetable;
 
-pub(super) const LABELS: [&str; 10] = [
+pub(super) const LABELS: [&str; 11] = [
     POLICY,
+    MOUNTS,
     BACKUP,
     REPOSITORY,
     KEEP,
@@ -55,6 +56,14 @@ impl Policy {
         let mut all = [Self::Prefer, Self::Move, Self::Wait].into_iter();
         all.find(|policy| policy.as_str().eq_ignore_ascii_case(text))
             .ok_or("\"prefer\", \"wait\" or \"move\"")
+    }
+
+    /// For [`MOUNTS`], whose data orchd cannot move.
+    pub(super) fn parse_for_mounts(text: &str) -> Result<Self, &'static str> {
+        let policy = Self::parse(text).ok();
+        policy
+            .filter(|policy| *policy != Self::Move)
+            .ok_or("\"prefer\" or \"wait\"")
     }
 }
 
@@ -144,6 +153,8 @@ impl Recover {
 pub struct VolumeOptions {
     /// `None` for the swarm's default.
     pub policy: Option<Policy>,
+    /// The same for host paths and shared storage.
+    pub mounts: Option<Policy>,
     /// When backups begin.
     pub schedule: Option<Timetable>,
     /// When the newest one is verified.
@@ -214,6 +225,7 @@ impl VolumeOptions {
         };
         match label {
             POLICY => self.policy = Some(Policy::parse(value)?),
+            MOUNTS => self.mounts = Some(Policy::parse_for_mounts(value)?),
             BACKUP => self.schedule = Some(Timetable::parse(value)?),
             VERIFY => self.verify = Some(Timetable::parse(value)?),
             REPOSITORY => self.method.repository = text("the name of a secret")?,

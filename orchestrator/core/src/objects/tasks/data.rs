@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use orch_common::host_path::is_local_data;
 use orch_template::{Template, render_whole};
 
 use crate::objects::mount::{Mount, MountSource};
@@ -27,6 +28,30 @@ impl Mount {
             MountSource::Volume { .. } => true,
             MountSource::Tmpfs { .. } => false,
         }
+    }
+
+    /// Its path, perhaps a template, if a task can write data to a directory or file of its node.
+    pub fn written_host_path(&self) -> Option<&str> {
+        match &self.source {
+            MountSource::Bind { path, .. } if !self.read_only => {
+                is_local_data(Path::new(path)).then_some(path)
+            }
+            MountSource::Bind { .. } | MountSource::Volume { .. } | MountSource::Tmpfs { .. } => {
+                None
+            }
+        }
+    }
+
+    /// Its name, if a task can write to a volume that other nodes reach too: on a file server, or
+    /// through a driver. The volume may also have been created on `node` with such options.
+    pub fn written_shared_volume(&self, node: &Node) -> Option<&str> {
+        let MountSource::Volume { name, options, .. } = &self.source else {
+            return None;
+        };
+        let is_in_memory = options.get("type").is_some_and(|kind| kind == "tmpfs");
+        let is_shared = |name: &&str| self.local_volume().is_none() || node.shares_volume(name);
+        let is_written = !self.read_only && !is_in_memory && self.files().is_none();
+        name.as_deref().filter(|name| is_written && is_shared(name))
     }
 
     /// Whether its volume has driver options, such as a device. Its data is then not in the
@@ -76,6 +101,12 @@ impl Task {
             let name = self.replica()?.stable_name(mount.local_volume()?)?;
             Some((name, mount))
         })
+    }
+
+    /// The host paths that it writes to, and that its replacements have too.
+    pub fn written_host_paths(&self) -> impl Iterator<Item = String> {
+        let mounts = self.spec.container.mounts.iter();
+        mounts.filter_map(|mount| self.replica()?.stable_name(mount.written_host_path()?))
     }
 
     /// The names of its local volumes on a node. Unlike [`Self::local_volumes`], they may depend on

@@ -99,6 +99,9 @@ pub struct ContainerStatus {
     /// A routed port that has not accepted a connection yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_port: Option<u16>,
+    /// Whether it can write to a volume. That may be one of its image, which no spec shows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub writes_to_volume: bool,
 }
 
 #[cfg(test)]

@@ -15,8 +15,15 @@ pub struct ClaimKey {
     pub service: String,
     /// The replica's number. Global tasks never change their node, and have no claims.
     pub slot: u64,
-    /// The volume's name, with templates filled in.
+    /// The volume's name or a host path, with templates filled in.
     pub volume: String,
+}
+
+impl ClaimKey {
+    /// Whether it is for a host path. Such a claim has only a current copy.
+    pub fn is_host_path(&self) -> bool {
+        self.volume.starts_with('/')
+    }
 }
 
 /// The copies of a local volume that a slot has used. It outlives the service.

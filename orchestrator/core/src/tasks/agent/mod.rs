@@ -31,6 +31,8 @@ pub struct Container {
     pub hostname: String,
     /// The number of its stop signal, if that is fixed.
     pub stop_signal: Option<i32>,
+    /// Whether it can write to a volume, its image's included.
+    pub writes_to_volume: bool,
     /// Whether it was started, runs or has ended.
     pub state: ContainerState,
 }
@@ -414,5 +416,6 @@ fn container_status(container: &Container) -> ContainerStatus {
         is_away,
         check: None,
         closed_port: container.closed_port(),
+        writes_to_volume: container.writes_to_volume,
     }
 }

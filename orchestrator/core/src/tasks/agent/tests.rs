@@ -42,6 +42,7 @@ fn container(state: ContainerState) -> Container {
         id: "c0ffee".to_owned(),
         hostname: "kafka-1".to_owned(),
         stop_signal: Some(15),
+        writes_to_volume: false,
         state,
     }
 }
@@ -275,6 +276,7 @@ fn container_that_ran_out_of_memory_is_reported_with_this_reason() {
         hostname: "kafka-1".to_owned(),
         is_away: false,
         closed_port: None,
+        writes_to_volume: false,
         check: None,
     };
     assert_eq!(status.container, Some(container));

@@ -92,6 +92,7 @@ impl Slots {
         for slot in self.0.values() {
             if let Some(task) = slot.wanted().find(|task| task.has_started()) {
                 volume_binding::record_start(tx, task);
+                volume_binding::record_host_paths(tx, task);
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::store::usage::{Fit, Usage};
 use crate::store::{State, Tx};
 use crate::tasks::sidecars;
 use crate::tasks::task_state::TaskState;
-use crate::volumes::volume_binding::Binding;
+use crate::volumes::volume_binding::{Binding, anchor};
 
 /// Up to this many replacements are ranked one by one, each without its own predecessor. More are
 /// ranked together, so that the cost is not tasks times nodes.
@@ -46,7 +46,7 @@ pub(super) struct Group {
     tasks: Vec<Arc<Task>>,
     /// Those that wait for the node with their data.
     waiting: Vec<Arc<Task>>,
-    /// Those with tracked volumes.
+    /// Those with tracked volumes, or with other data that they must stay with.
     tracked: Vec<Arc<Task>>,
 }
 
@@ -55,7 +55,10 @@ impl Group {
         let state = usage.state();
         let request = Request::of(state, tasks.first()?)?;
         let history = History::of(state, &request.service);
-        let is_free = |task: &Arc<Task>| Binding::of(state, task).is_empty();
+        let is_free = |task: &Arc<Task>| {
+            Binding::of(state, task).is_empty()
+                && anchor(state, task, history.before(task)).is_none()
+        };
         let (tasks, tracked) = tasks.into_iter().partition(is_free);
         Some(Self {
             request,
@@ -118,7 +121,12 @@ impl Group {
 
     fn destination(&self, tx: &Tx<'_>, task: &Task, nodes: &[NodeInfo]) -> Destination {
         let binding = Binding::of(tx, task);
-        tracked::destination(tx, (&self.request, &self.history), (task, &binding), nodes)
+        let asked = (&self.request, &self.history);
+        let of_volumes = tracked::destination(tx, asked, (task, &binding), nodes);
+        match anchor(tx, task, self.history.before(task)) {
+            Some(anchor) => tracked::restrict(tx, asked, task, (of_volumes, anchor), nodes),
+            None => of_volumes,
+        }
     }
 
     /// Places the other tasks, most of them where their service has the fewest tasks.

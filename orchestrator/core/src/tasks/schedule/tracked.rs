@@ -1,4 +1,4 @@
-//! Places tasks with tracked volumes: on the node with the data, or on the target of its move.
+//! Places tasks that must stay with their data: on its node, or on the target of its move.
 
 use std::iter::repeat_n;
 
@@ -17,7 +17,7 @@ use crate::objects::{Cause, Problem, Service, Task};
 use crate::store::Tx;
 use crate::store::usage::Demand;
 use crate::tasks::task_state::DesiredState;
-use crate::volumes::volume_binding::Binding;
+use crate::volumes::volume_binding::{Anchor, Binding};
 
 /// Where a task with tracked volumes goes.
 pub(super) enum Destination {
@@ -89,6 +89,47 @@ pub(super) fn destination(
                  \"orchctl volume move {name}\""
             );
             wait(binding.describe(tx).unwrap_or(own), Some(&home.node.id))
+        }
+    }
+}
+
+/// Where a task goes that may start only on the node of its `anchor`, given where its volumes lead.
+pub(super) fn restrict(
+    tx: &Tx<'_>,
+    (request, history): (&Request, &History),
+    task: &Task,
+    (of_volumes, anchor): (Destination, Anchor),
+    nodes: &[NodeInfo],
+) -> Destination {
+    let wait = |obstacle: String| {
+        let why = format!("{} ({obstacle})", anchor.reason);
+        Destination::Wait(
+            Cause::WaitsForVolume.with(&why),
+            Some(anchor.place.node.clone()),
+        )
+    };
+    let host = &anchor.place.hostname;
+    let Some(index) = index_of(nodes, &anchor.place.node) else {
+        return wait(format!("{host} was removed"));
+    };
+    let home = &nodes[index];
+    let obstacle = history.obstacle_except((request, task), home, |of| of == Obstacle::Group);
+    match (of_volumes, obstacle) {
+        (Destination::Node(other), _) if other != index => {
+            wait(format!("its volumes are on {}", nodes[other].node.name()))
+        }
+        (Destination::Node(_), _) => Destination::Node(index),
+        (waiting @ Destination::Wait(..), None) => waiting,
+        (Destination::Anywhere, None) => {
+            match volumes::reason_to_wait(tx, (request, task), (home, None), &mut Alarm::default())
+            {
+                Some(reason) => Destination::Wait(reason, Some(home.node.id.clone())),
+                None => Destination::Node(index),
+            }
+        }
+        (Destination::Anywhere | Destination::Wait(..), Some(obstacle)) => {
+            let why = detail(obstacle, request, home);
+            wait(format!("{host} cannot run the task: {why}"))
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::objects::{ClaimKey, Meta, Node, Service, Task, Volume, VolumeClaim, V
 use crate::store::{ObjectKey, State, Tx};
 
 /// Slots of a job that get claims. A job may have millions, each of which runs once.
-const MAX_JOB_SLOTS: u64 = 256;
+pub(super) const MAX_JOB_SLOTS: u64 = 256;
 /// Time after which a node's reports surely include a new volume. Nodes report every 10 s.
 const REPORT_LAG: Duration = Duration::from_secs(60);
 
@@ -80,7 +80,7 @@ pub(crate) fn record_start(tx: &mut Tx<'_>, task: &Task) {
     };
     let is_recorded = tx
         .claims_of(service, slot..=slot)
-        .any(|claim| claim.task == task.id);
+        .any(|claim| claim.task == task.id && !claim.key.is_host_path());
     if is_recorded || (task.runs_once && slot >= MAX_JOB_SLOTS) {
         return;
     }
@@ -152,7 +152,8 @@ pub(crate) fn follow_report(tx: &mut Tx<'_>, before: &Node, node: &Node) {
     forget(tx, node, |_, claim| {
         let name = &claim.key.volume;
         let is_expected = before.has_volume(name) || now.since(claim.meta.updated_at) > REPORT_LAG;
-        node.shares_volume(name) || (is_expected && !node.has_volume(name))
+        let is_gone = node.shares_volume(name) || (is_expected && !node.has_volume(name));
+        is_gone && !claim.key.is_host_path()
     });
 }
 

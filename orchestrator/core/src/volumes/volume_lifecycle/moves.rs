@@ -16,7 +16,7 @@ use crate::objects::{Node, Service, Volume};
 use crate::store::{State, Tx};
 use crate::tasks::orchestrate::drain_order;
 use crate::tasks::schedule::{self, may_run_on};
-use crate::volumes::volume_binding::{Group, other_slot_is_moving};
+use crate::volumes::volume_binding::{Group, other_slot_is_moving, path_anchor};
 
 /// Automatic moves in which one node takes part at a time. They share its disk and its link.
 const MOVES_PER_NODE: usize = 2;
@@ -103,6 +103,7 @@ pub(super) fn should_move(state: &State, group: &Group, owner: &Node) -> bool {
         volume.policy == Policy::Move && volume.owner().is_none_or(|node| *node == owner.id)
     };
     group.volumes().all(is_movable)
+        && !tasks.iter().any(|task| path_anchor(state, task).is_some())
         && match owner.spec.availability {
             Availability::Drain => true,
             Availability::Pause => false,
@@ -184,6 +185,11 @@ pub(super) fn move_volume(
         .ok_or_else(|| refuse("it has no node".to_owned()))?;
     if to == Some(owner) {
         return Err(refuse("it is on that node already".to_owned()));
+    }
+    let tasks = group.tasks(tx);
+    let mut anchors = tasks.iter().filter_map(|task| path_anchor(tx, task));
+    if let Some(anchor) = anchors.find(|anchor| anchor.place.node == *owner) {
+        return Err(refuse(format!("its tasks also write to {}", anchor.reason)));
     }
     if other_slot_is_moving(tx, &group) {
         return Err(refuse(

@@ -16,7 +16,7 @@ use crate::objects::lineage::Origin;
 use crate::objects::mount::Mount;
 use crate::objects::options::files::FilesMode;
 use crate::objects::options::volumes::Policy;
-use crate::objects::service::{ServiceMode, UpdateOrder};
+use crate::objects::service::ServiceMode;
 use crate::objects::volume::{CopyStatus, CurrentCopy, OperationKind, VolumeUser};
 use crate::objects::{Node, Service, ServiceSpec, Task, Volume, VolumeCopy};
 use crate::store::{ObjectKey, State, Tx};
@@ -67,14 +67,8 @@ pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
 
 /// Why a service cannot have the policy `wait` or `move`.
 pub(crate) fn obstacle(spec: &ServiceSpec) -> Option<&'static str> {
-    let mut configs = spec.update.iter().chain(&spec.rollback);
-    if matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob) {
-        Some("a global service, whose tasks never change their node")
-    } else if configs.any(|config| config.order == UpdateOrder::StartFirst) {
-        Some("the order start-first, with which two tasks write to a volume")
-    } else {
-        None
-    }
+    let is_global = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
+    is_global.then_some("a global service, whose tasks never change their node")
 }
 
 /// A service's policy, and whether its own labels ask for that.

@@ -41,6 +41,7 @@ pub fn left_behind(
     });
     let claims = state.claims().filter(|claim| {
         claim.current.node == node.id
+            && !claim.key.is_host_path()
             && state.service_by_name(&claim.key.service).is_some()
             && state
                 .volume(&claim.key.volume)
@@ -56,7 +57,12 @@ pub fn left_behind(
             key.volume, key.service, key.slot
         )
     });
-    tracked.chain(preferred).collect()
+    let anchored = state.tasks_on(&node.id).filter_map(|task| {
+        let (service, slot) = volume_binding::replica(task).filter(|_| task.is_wanted())?;
+        let reason = volume_binding::path_anchor(state, task)?.reason;
+        Some(format!("{service}.{slot} will stop, and wait for {reason}"))
+    });
+    tracked.chain(preferred).chain(anchored).collect()
 }
 
 fn why_it_stays(tx: &Tx<'_>, volume: &Volume, node: &Node) -> Option<String> {

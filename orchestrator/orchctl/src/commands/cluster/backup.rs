@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
-use orch_api_types::orch::{Backup, RestoredSwarm};
+use orch_api_types::orch::{Backup, RestoredSwarm, Token};
 use serde_json::{Value, json};
 
 use crate::commands::swarm::{locks_managers, manager_address};
@@ -80,7 +80,22 @@ async fn show_restored(client: &Client, args: &SwarmRestore, node_id: &str) -> R
         true => view::rehearsal_restored(node_id, &swarm.join_tokens.worker, &address),
         false => view::restored(node_id, &swarm.join_tokens.worker, &address),
     };
-    Ok(output::print(&text)?)
+    output::print(&text)?;
+    show_tokens(client).await
+}
+
+/// A backup has the tokens of its time, also those that were revoked later.
+async fn show_tokens(client: &Client) -> Result<()> {
+    let tokens: Vec<Token> = client.get_orch("/tokens").json().await?;
+    let names = Vec::from_iter(tokens.iter().map(|token| token.name.as_str()));
+    if !names.is_empty() {
+        output::line(&format!(
+            "These API tokens are valid again: {}. If you have revoked one since the backup, run \
+             \"orchctl token rm NAME\".",
+            names.join(", ")
+        ))?;
+    }
+    Ok(())
 }
 
 /// A file's bytes as they are: the daemon knows what they may be.

@@ -4,9 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use orch_common::host_path::is_local_data;
+use orch_common::labels::cluster::HOST_LOSS_DELAY;
 use orch_common::labels::container::{DEVICES, PRIVILEGED};
 use orch_common::labels::endpoint::PRIMARY;
-use orch_common::labels::volumes::{BACKUP, CONSISTENCY, POLICY, RECOVER_MAX_LOSS, REPOSITORY};
+use orch_common::labels::volumes::{
+    BACKUP, CONSISTENCY, MOUNTS, POLICY, RECOVER_MAX_LOSS, REPOSITORY,
+};
 use orch_project::labels::NO_BACKUP;
 use serde_json::{Value, json};
 
@@ -14,8 +18,7 @@ use super::Setting;
 use crate::project::directory::{Mode, shown};
 use crate::project::mounts::{Mount, Source};
 use crate::project::network::HOST_NETWORK;
-use crate::project::placement::{Placement, is_on_every_node};
-use crate::project::volumes::starts_first;
+use crate::project::placement::Placement;
 use crate::project::{Plan, Project, Service, entries, items, text};
 
 /// What a project's settings mean for its services.
@@ -89,7 +92,7 @@ impl Member<'_> {
                     .extension()
                     .is_some_and(|extension| extension == "sock");
                 self.has_unfenced_mount |= is_socket || !mount.read_only;
-                if !mount.read_only && !is_socket && !is_on_every_node(path, false) {
+                if !mount.read_only && is_local_data(path) {
                     self.foreign
                         .insert(path.display().to_string(), "a path of the host");
                 }
@@ -176,8 +179,6 @@ impl<'a> Coverage<'a> {
             "has no backup schedule"
         } else if self.project.is_global(member.name) {
             "is global"
-        } else if starts_first(&member.service.keys["deploy"]) {
-            "has the order start-first"
         } else if member.label_is(POLICY, "prefer") {
             "has orch.volumes=prefer"
         } else if member.has_backup_labels() {
@@ -235,6 +236,12 @@ impl<'a> Coverage<'a> {
     /// Adds the project's settings to a service's labels, unless it has its own.
     pub(in crate::project) fn write_labels(&self, name: &str, keys: &mut Value) {
         let member = &self.members[name];
+        let has_choice = member.label(MOUNTS).is_some()
+            || member.label(HOST_LOSS_DELAY).is_some()
+            || member.label_is(POLICY, "prefer");
+        if !member.foreign.is_empty() && !has_choice && !self.project.is_global(name) {
+            keys["deploy"]["labels"][MOUNTS] = json!("wait");
+        }
         if member.volumes.is_empty() {
             return;
         }

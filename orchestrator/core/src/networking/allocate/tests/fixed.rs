@@ -402,6 +402,7 @@ fn stopping_task_keeps_its_address_on_its_node_until_the_engine_has_released_it(
         id: "c".to_owned(),
         hostname: String::new(),
         stop_signal: None,
+        writes_to_volume: false,
         state: ContainerState::Running {
             pid: 7,
             health: Health::Unchecked,

@@ -36,6 +36,7 @@ fn stopped_service_keeps_its_tasks_and_containers_until_it_is_started_or_removed
         id: "c".to_owned(),
         hostname: String::new(),
         stop_signal: None,
+        writes_to_volume: false,
         state: ContainerState::Ended(Exit::with_code(143)),
     };
     for (next, running) in [

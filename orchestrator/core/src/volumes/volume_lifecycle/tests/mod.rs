@@ -9,6 +9,7 @@ mod first_backup;
 mod history;
 mod holder;
 mod inherited;
+mod mounts;
 mod moves;
 mod ownership;
 mod pairs;

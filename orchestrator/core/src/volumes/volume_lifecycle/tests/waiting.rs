@@ -166,29 +166,20 @@ fn default_applies_only_where_it_is_possible_and_restarts_nothing() {
     let spread = with_volume(service_spec("spread", 3), "cache");
     let shards = with_volume(service_spec("shards", 2), "shard-{{.Task.Slot}}");
     let single = with_volume(service_spec("single", 1), "single");
-    for spec in [
-        global.clone(),
-        eager.clone(),
-        spread,
-        shards,
-        single,
-        db("prefer"),
-    ] {
+    for spec in [global.clone(), eager, spread, shards, single, db("prefer")] {
         bench.create(spec);
     }
     bench.run_for(1);
     let tasks = bench.state.tasks().count();
     set_default(&mut bench, "move");
     let names = Vec::from_iter(bench.state.volumes().map(|volume| volume.name.as_str()));
-    assert_eq!(names, ["shard-1", "shard-2", "single"]);
+    assert_eq!(names, ["eager", "shard-1", "shard-2", "single"]);
     assert_eq!(bench.state.tasks().count(), tasks);
-    for spec in [global, eager] {
-        let spec = with_labels(spec, &[("orch.volumes", "move")]);
-        let refusal = bench
-            .write(|tx| control::create_service(tx, spec))
-            .unwrap_err();
-        assert_says(&refusal.to_string(), &["cannot be used with"]);
-    }
+    let spec = with_labels(global, &[("orch.volumes", "move")]);
+    let refusal = bench
+        .write(|tx| control::create_service(tx, spec))
+        .unwrap_err();
+    assert_says(&refusal.to_string(), &["cannot be used with"]);
     set_default(&mut bench, "prefer");
     assert_eq!(bench.state.volumes().count(), 0);
 }

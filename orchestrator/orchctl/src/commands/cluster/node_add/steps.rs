@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use orch_common::labels::cluster::ENCRYPT_NETWORKS;
 use orch_common::labels::node::PUBLIC_ADDRESS;
-use orch_common::labels::volumes::POLICY as VOLUMES;
 use serde_json::{Value, json};
 
 use super::checks::eventually;
@@ -40,7 +39,7 @@ pub async fn perform(manager: &Client, server: &Server, action: &Action) -> Resu
             edit_node(manager, server, record).await?;
         }
         Action::Create { address, encrypts } => {
-            let mut labels = json!({ VOLUMES: "move", UNFINISHED: "unfinished" });
+            let mut labels = json!({ UNFINISHED: "unfinished" });
             if *encrypts {
                 labels[ENCRYPT_NETWORKS] = json!("true");
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use orch_api_types::Mount;
 use orch_common::labels::address::{IPV4, IPV6};
 use orch_common::labels::policy;
+use orch_common::labels::volumes::{MOUNTS, POLICY};
 use orch_project::Names;
 use orch_project::protection::{self, routes};
 
@@ -17,8 +18,31 @@ pub fn warnings(prepared: &Prepared) -> Vec<String> {
         lost_routes(prepared),
         lost_protections(prepared),
         replaced_volumes(prepared),
+        new_ties(prepared),
     ]
     .concat()
+}
+
+/// Names the running services that stay with their data from now on.
+fn new_ties(prepared: &Prepared) -> Vec<String> {
+    let notice = |new: &crate::stack::Service| {
+        let old = prepared.stored.services.get(&new.name)?;
+        let had_mounts = !old.spec.task_template.container_spec.mounts.is_empty();
+        let is_new = |label: &&str| {
+            let value = new.spec.labels.get(*label);
+            value.is_some_and(|value| value != "prefer") && !old.spec.labels.contains_key(*label)
+        };
+        let label = [MOUNTS, POLICY]
+            .into_iter()
+            .find(is_new)
+            .filter(|_| had_mounts)?;
+        Some(format!(
+            "{} now waits for the node with its data, and no longer starts elsewhere without it. \
+             To allow that, put \"{label}: prefer\" under deploy.labels",
+            new.name
+        ))
+    };
+    prepared.stack.services.iter().filter_map(notice).collect()
 }
 
 /// A second Compose file can give a running database the volume of a test.
