@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use orch_ebpf_common::{Address, DropReason, Endpoint, EndpointKey, Network, Uplink, Vni};
 
 use crate::frames::{
-    FROM_CLIENT, Link, TO_CLIENT, fin, ping, pong, segment, syn, udp, unreachable,
+    FROM_CLIENT, Link, TO_CLIENT, fin, hopped, ping, pong, segment, syn, udp, unreachable,
 };
 use crate::world::{
     CLIENT, CLIENT_MAC, GATEWAY, GATEWAY_MAC, HOST_MAC, LOOPBACK, NODE, OUTSIDE, REDIRECT, SHOT,
@@ -80,7 +80,7 @@ fn tasks_packets_to_outside_have_the_hosts_source_address() {
         &syn(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE, 443)),
     );
     let port = translated_port(&world);
-    let expected = syn(FROM_CLIENT, (NODE, port), (OUTSIDE, 443));
+    let expected = hopped(syn(FROM_CLIENT, (NODE, port), (OUTSIDE, 443)));
     assert_eq!((verdict, frame), (REDIRECT, expected));
 
     let answer = segment(Link([2; 6], [4; 6]), (OUTSIDE, 443), (NODE, port), b"data");
@@ -89,7 +89,7 @@ fn tasks_packets_to_outside_have_the_hosts_source_address() {
         back,
         (
             REDIRECT,
-            segment(TO_CLIENT, (OUTSIDE, 443), CLIENT_SIDE, b"data")
+            hopped(segment(TO_CLIENT, (OUTSIDE, 443), CLIENT_SIDE, b"data"))
         )
     );
 }
@@ -101,12 +101,15 @@ fn answer_to_a_ping_to_outside_finds_its_task_by_the_pings_identifier() {
     let id = translated_port(&world);
     assert_eq!(
         (verdict, frame),
-        (REDIRECT, ping(FROM_CLIENT, NODE, OUTSIDE, id))
+        (REDIRECT, hopped(ping(FROM_CLIENT, NODE, OUTSIDE, id)))
     );
 
     let answer = pong(Link([2; 6], [4; 6]), OUTSIDE, NODE, id);
     let back = world.run("uplink_ingress", &answer);
-    assert_eq!(back, (REDIRECT, pong(TO_CLIENT, OUTSIDE, CLIENT, 5)));
+    assert_eq!(
+        back,
+        (REDIRECT, hopped(pong(TO_CLIENT, OUTSIDE, CLIENT, 5)))
+    );
 }
 
 #[test]
@@ -251,7 +254,7 @@ fn packets_to_outside_have_the_host_address_of_the_device_that_they_leave_by() {
         (address, 5060),
         b"hello",
     );
-    let expected = udp(TO_CLIENT, (OUTSIDE, 5060), (CLIENT, 5060), b"hello");
+    let expected = hopped(udp(TO_CLIENT, (OUTSIDE, 5060), (CLIENT, 5060), b"hello"));
     let answered = world.run("uplink_ingress", &answer);
     assert_eq!(answered, (REDIRECT, expected));
 }

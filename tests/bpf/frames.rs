@@ -6,7 +6,7 @@ pub mod neighbour;
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use etherparse::{PacketBuilder, PacketBuilderStep};
+use etherparse::{Ipv4HeaderSlice, PacketBuilder, PacketBuilderStep};
 
 use crate::world::{CLIENT_MAC, GATEWAY_MAC, NODE, OTHER_NODE};
 
@@ -50,6 +50,24 @@ fn transport(frame: &[u8]) -> usize {
         [0x08, 0x00] => 34,
         _ => 54,
     }
+}
+
+/// The frame with another TTL or hop limit.
+pub fn with_hops(mut frame: Vec<u8>, hops: u8) -> Vec<u8> {
+    if transport(&frame) == 54 {
+        frame[21] = hops;
+        return frame;
+    }
+    frame[22] = hops;
+    let header = Ipv4HeaderSlice::from_slice(&frame[14..]).unwrap();
+    let checksum = header.to_header().calc_header_checksum();
+    frame[24..26].copy_from_slice(&checksum.to_be_bytes());
+    frame
+}
+
+/// A frame of this module after one hop, as the node is for packets between tasks and the outside.
+pub fn hopped(frame: Vec<u8>) -> Vec<u8> {
+    with_hops(frame, 63)
 }
 
 /// A SYN.

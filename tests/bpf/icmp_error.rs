@@ -6,7 +6,7 @@ use orch_ebpf_common::{Be16, Delivery, DropReason, Flow, FlowKey, FrontendKey};
 
 use crate::egress::translated_port;
 use crate::frames::{
-    FROM_CLIENT, Link, Side, TO_CLIENT, TUNNEL, icmp_error, ping, segment, udp,
+    FROM_CLIENT, Link, Side, TO_CLIENT, TUNNEL, hopped, icmp_error, ping, segment, udp,
     udp_without_checksum, unreachable,
 };
 use crate::world::{
@@ -45,10 +45,17 @@ fn port_unreachable_from_outside_reaches_the_task_that_sent_the_datagram() {
         let mut world = World::new();
         let asked = build(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE, 53), b"question");
         let (_, sent) = world.run("task_ingress", &asked);
+        let asked = hopped(asked);
         // The error quotes only the packet's headers (28 bytes), or the whole packet (36 bytes).
         for len in [28, 36] {
             let error = icmp_error(FROM_OUTSIDE, OUTSIDE, NODE, PORT, &packet(&sent)[..len]);
-            let expected = icmp_error(TO_CLIENT, OUTSIDE, CLIENT, PORT, &packet(&asked)[..len]);
+            let expected = hopped(icmp_error(
+                TO_CLIENT,
+                OUTSIDE,
+                CLIENT,
+                PORT,
+                &packet(&asked)[..len],
+            ));
             assert_eq!(world.run("uplink_ingress", &error), (REDIRECT, expected));
         }
     }
@@ -59,6 +66,7 @@ fn icmp_error_of_an_outside_router_keeps_its_source_address_and_mtu() {
     let mut world = World::new();
     let asked = segment(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE, 443), &[7; 100]);
     let (_, sent) = world.run("task_ingress", &asked);
+    let asked = hopped(asked);
     // The quoted part may end before, within or after TCP's checksum, which is at the bytes 36 and
     // 37. The programs translate the checksum if it is complete.
     for len in [28, 37, 38, 140] {
@@ -67,7 +75,7 @@ fn icmp_error_of_an_outside_router_keeps_its_source_address_and_mtu() {
         if len == 37 {
             quoted[36] = packet(&sent)[36];
         }
-        let expected = icmp_error(TO_CLIENT, ROUTER, CLIENT, TOO_BIG, &quoted);
+        let expected = hopped(icmp_error(TO_CLIENT, ROUTER, CLIENT, TOO_BIG, &quoted));
         assert_eq!(world.run("uplink_ingress", &error), (REDIRECT, expected));
     }
 }
@@ -78,7 +86,13 @@ fn icmp_error_about_a_ping_finds_its_task_by_the_pings_identifier() {
     let asked = ping(FROM_CLIENT, CLIENT, OUTSIDE, 5);
     let (_, sent) = world.run("task_ingress", &asked);
     let error = icmp_error(FROM_OUTSIDE, ROUTER, NODE, EXPIRED, packet(&sent));
-    let expected = icmp_error(TO_CLIENT, ROUTER, CLIENT, EXPIRED, packet(&asked));
+    let expected = hopped(icmp_error(
+        TO_CLIENT,
+        ROUTER,
+        CLIENT,
+        EXPIRED,
+        packet(&hopped(asked)),
+    ));
     assert_eq!(world.run("uplink_ingress", &error), (REDIRECT, expected));
 }
 
@@ -130,7 +144,10 @@ fn outside_client_gets_a_tasks_port_unreachable_from_the_hosts_address() {
     let refused = world.run("task_ingress", &unreachable(FROM_CLIENT, &met, 3));
     // The frame still has its old link-layer addresses. The kernel writes those of the next hop
     // when it carries out the redirect.
-    assert_eq!(refused, (REDIRECT, unreachable(FROM_CLIENT, &asked, 3)));
+    assert_eq!(
+        refused,
+        (REDIRECT, hopped(unreachable(FROM_CLIENT, &asked, 3)))
+    );
 }
 
 #[test]
@@ -168,7 +185,10 @@ fn outside_clients_port_unreachable_reaches_the_task_that_answered() {
     let gave = udp(FROM_CLIENT, (CLIENT, 80), OUTSIDE_SIDE, b"answer");
     let (_, sent) = world.run("task_ingress", &gave);
     let refused = world.run("uplink_ingress", &unreachable(FROM_OUTSIDE, &sent, 3));
-    assert_eq!(refused, (REDIRECT, unreachable(TO_CLIENT, &gave, 3)));
+    assert_eq!(
+        refused,
+        (REDIRECT, hopped(unreachable(TO_CLIENT, &hopped(gave), 3)))
+    );
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod cost;
 mod datagram;
 mod egress;
 mod frames;
+mod hops;
 mod host;
 mod hostile;
 mod icmp_error;

@@ -6,7 +6,7 @@ use orch_ebpf_common::{Be16, FrontendKey};
 use std::net::{IpAddr, SocketAddr};
 
 use crate::datagram::Addresses;
-use crate::frames::{ADVERTISED, FROM_CLIENT, Link, MOVABLE, TUNNEL};
+use crate::frames::{ADVERTISED, FROM_CLIENT, Link, MOVABLE, TUNNEL, hopped};
 use crate::world::{GATEWAY_MAC, LOCAL_MAC, REDIRECT, VNI, World};
 
 const FROM_OUTSIDE: Link = Link([2, 0, 0, 0, 0, 0xdd], [2, 0, 0, 0, 0, 0xee]);
@@ -94,7 +94,7 @@ fn outside_clients_mss_is_lowered_towards_a_task_of_another_host() {
             let (client, node) = ((at.outside, 50000), (at.node, NODE_PORT));
             let frame = syn(FROM_OUTSIDE, client, node, false, &options);
             let link = if at.is_v4() { ADVERTISED } else { MOVABLE };
-            let expected = syn(link, client, (at.remote, 80), false, &expected);
+            let expected = hopped(syn(link, client, (at.remote, 80), false, &expected));
             let met = world.run("uplink_ingress", &frame);
             assert_eq!(met, (REDIRECT, expected), "{options:?}");
         }
@@ -123,7 +123,7 @@ fn mss_of_a_remote_tasks_syn_ack_is_lowered_where_it_leaves_the_tunnel() {
                 &[2, 4, 0x22, 0xce],
             );
             let options = [2, 4, expected[0], expected[1]];
-            let expected = syn(FROM_CLIENT, node, client, true, &options);
+            let expected = hopped(syn(FROM_CLIENT, node, client, true, &options));
             assert_eq!(world.run("task_ingress", &answer), (REDIRECT, expected));
         }
     }
@@ -138,7 +138,7 @@ fn mss_is_unchanged_between_tasks_and_towards_a_published_port_of_a_local_task()
             "uplink_ingress",
             &syn(FROM_OUTSIDE, client, node, false, &options),
         );
-        let expected = syn(TO_LOCAL, client, (at.local, 80), false, &options);
+        let expected = hopped(syn(TO_LOCAL, client, (at.local, 80), false, &options));
         assert_eq!(met, (REDIRECT, expected), "to a task of the same host");
         let (client, remote) = ((at.client, 40000), (at.remote, 80));
         let frame = syn(FROM_CLIENT, client, remote, false, &options);

@@ -4,7 +4,7 @@
 use orch_ebpf_common::{Be16, DropReason, FrontendKey};
 
 use crate::datagram::{Addresses, Carries, Datagram};
-use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, TUNNEL, icmp_error};
+use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, TUNNEL, hopped, icmp_error};
 use crate::world::{GATEWAY_MAC, LOCAL_MAC, LOOPBACK, OUTSIDE, REDIRECT, SHOT, VNI, World};
 
 const MTU: usize = 1450;
@@ -206,7 +206,11 @@ fn outbound_packet_above_the_mtu_of_its_route_is_fragmented_if_it_allows_that() 
                     false => device.receive(),
                 };
                 let sent = world.run_marked("overlay_ingress", &entered, LOOPBACK);
-                assert_eq!(sent, (REDIRECT, fragment.clone()), "{carries:?} {len}");
+                assert_eq!(
+                    sent,
+                    (REDIRECT, hopped(fragment.clone())),
+                    "{carries:?} {len}"
+                );
             }
         }
     }

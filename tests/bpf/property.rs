@@ -199,6 +199,15 @@ impl Conversation {
         }
     }
 
+    /// A packet as its receiver gets it, with these addresses and ports. The node is a hop unless
+    /// both ends are tasks.
+    fn received(&self, sent: &Datagram, from: SocketAddr, to: SocketAddr) -> Datagram {
+        Datagram {
+            hops: sent.hops - u8::from(self.way != Way::Vip),
+            ..sent.between(from, to)
+        }
+    }
+
     const fn opening(&self) -> Carries {
         match self.protocol {
             Protocol::Tcp => Carries::Syn,
@@ -316,7 +325,7 @@ fn ask(world: &mut World, conversation: &Conversation, carries: Carries) -> Side
         .may_be_served(port)
         .into_iter()
         .find(|(sides, link)| {
-            let seen = question.between(sides.0, sides.1);
+            let seen = conversation.received(&question, sides.0, sides.1);
             // Only a connection's first segment in a clock tick is sure to have its hint.
             let may_lack_hint = matches!(carries, Carries::Segment) && link.1[1] == b'm';
             met == conversation.frames(&seen, *link)
@@ -332,7 +341,7 @@ fn answer(world: &mut World, conversation: &Conversation, served: Sides, carries
     let (program, link, back) = conversation.return_entry();
     let asked = conversation.asked();
     let given = Datagram::new(served.1, served.0, carries, &conversation.answer);
-    let expected = given.between(asked.1, asked.0);
+    let expected = conversation.received(&given, asked.1, asked.0);
     let seen = run_all(world, program, &conversation.frames(&given, link));
     assert_eq!(seen, conversation.frames(&expected, back));
 }

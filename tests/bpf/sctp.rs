@@ -4,7 +4,7 @@
 use orch_ebpf_common::{Be16, DropReason, FrontendKey};
 
 use crate::datagram::{Addresses, Carries, Datagram, crc32c};
-use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, TUNNEL};
+use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, TUNNEL, hopped};
 use crate::world::{GATEWAY_MAC, LOCAL_MAC, REDIRECT, VNI, World};
 
 const INIT: Carries = Carries::Sctp(1);
@@ -33,7 +33,7 @@ fn sctp_checksum_is_adapted_to_a_translated_port() {
             let init = Datagram::new(sides.0, sides.1, INIT, &vec![9; len]);
             let met = init.between(sides.0, (at.remote, 80));
             let sent = world.run("uplink_ingress", &init.whole(FROM_OUTSIDE));
-            assert_eq!(sent, (REDIRECT, met.whole(TUNNEL)), "{len}");
+            assert_eq!(sent, (REDIRECT, hopped(met.whole(TUNNEL))), "{len}");
         }
     }
 }
@@ -51,7 +51,10 @@ fn sctp_checksum_that_is_left_for_the_device_to_compute_stays_zero() {
             frame[transport(&at) + 8..][..4].fill(0);
             frame
         });
-        assert_eq!(world.run("uplink_ingress", &sent), (REDIRECT, expected));
+        assert_eq!(
+            world.run("uplink_ingress", &sent),
+            (REDIRECT, hopped(expected))
+        );
     }
 }
 

@@ -52,9 +52,6 @@ const LOCAL_PAIR_V6: [Ipv6Addr; 2] = [
     Ipv6Addr::new(0xfd00, 10, 0, 0, 0, 0, 0, 0x101),
     Ipv6Addr::new(0xfd00, 10, 0, 0, 0, 0, 0, 0x102),
 ];
-/// Two published ports, each of which is the other's backend. So the program can translate the same
-/// packet again and again.
-const PORT_PAIR: [u16; 2] = [8080, 8081];
 /// The name of the measured case in which a program does the least work. The time of a single run
 /// of it, minus its time per run in a long series, is the kernel's overhead for a single run.
 const CHEAPEST: &str = "uplink: for the host";
@@ -104,9 +101,9 @@ const PATHS: &[Path] = &[
     path("task: flow hit, remote backend", TASK, true, |_| {
         frames::segment(FROM_CLIENT, (CLIENT, 40_000), (REMOTE_PAIR[0], 80), b"x")
     }),
-    path("uplink: flow hit, remote backend", UPLINK, true, |_| {
-        let to = (NODE, PORT_PAIR[0]);
-        frames::segment(FROM_OUTSIDE, (OUTSIDE, 40_000), to, b"x")
+    // Not warm, because each run lowers the packet's TTL.
+    path("uplink: flow hit, remote backend", UPLINK, false, |_| {
+        frames::segment(FROM_OUTSIDE, (OUTSIDE, 40_000), (NODE, 8080), b"x")
     }),
     path(
         "uplink: remote task to local task",
@@ -278,13 +275,8 @@ fn build() -> World {
         world.serve_v6(FrontendKey::vip(VNI, own.into()), 1, &[(other, None)]);
         world.run(TASK, &syn(FROM_CLIENT, (CLIENT_V6, 40_000), (own, 80)));
     }
-    endpoint(&mut world, NODE, OTHER_NODE, 0);
-    for (own, other) in [(0, 1), (1, 0)] {
-        let backend = (NODE, Some(PORT_PAIR[other]));
-        world.serve(published(PORT_PAIR[own]), 1, &[backend]);
-        let to = (NODE, PORT_PAIR[own]);
-        world.run(UPLINK, &syn(FROM_OUTSIDE, (OUTSIDE, 40_000), to));
-    }
+    world.serve(published(8080), 1, &[(REMOTE, Some(80))]);
+    world.run(UPLINK, &syn(FROM_OUTSIDE, (OUTSIDE, 40_000), (NODE, 8080)));
     for (key, mut flow) in world.flows() {
         flow.phase = Phase::Established as u8;
         world.set("FLOWS", key, flow);

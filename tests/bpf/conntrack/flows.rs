@@ -8,7 +8,7 @@ use orch_ebpf_common::{Be16, Delivery, DropReason, Flow, FlowKey, Origin, Phase,
 
 use crate::datagram::{Carries, Datagram};
 use crate::egress::translated_port;
-use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, fin, reset, segment, syn, syn_ack, udp};
+use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, fin, hopped, reset, segment, syn, syn_ack, udp};
 use crate::world::{
     CLIENT, CLIENT_MAC, GATEWAY_MAC, LOCAL, LOCAL_MAC, NODE, OTHER_NODE, OUTSIDE, PASS, REDIRECT,
     SHOT, TASK_PORTS, VIP, VNI, World, published, vip,
@@ -395,13 +395,16 @@ fn flood_of_new_connections_does_not_evict_proven_ones() {
     let to_task = Link(CLIENT_MAC, GATEWAY_MAC);
     assert_eq!(
         delivered,
-        (REDIRECT, segment(to_task, from, TASK_SIDE, b"more"))
+        (REDIRECT, hopped(segment(to_task, from, TASK_SIDE, b"more")))
     );
     let answered = world.run(
         "task_ingress",
         &segment(FROM_CLIENT, TASK_SIDE, from, b"OK"),
     );
-    assert_eq!(answered, (REDIRECT, segment(FROM_CLIENT, to, from, b"OK")));
+    assert_eq!(
+        answered,
+        (REDIRECT, hopped(segment(FROM_CLIENT, to, from, b"OK")))
+    );
     assert!(connection().iter().all(|key| world.proven(key).is_some()));
 }
 

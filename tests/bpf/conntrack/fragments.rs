@@ -4,7 +4,7 @@
 use orch_ebpf_common::{Be16, DropReason, FrontendKey};
 
 use crate::datagram::{Addresses, Carries, Datagram};
-use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, TUNNEL, icmp_error};
+use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, TUNNEL, hopped, icmp_error};
 use crate::world::{GATEWAY_MAC, LOCAL_MAC, PASS, REDIRECT, VNI, World};
 
 const TO_LOCAL: Link = Link(LOCAL_MAC, GATEWAY_MAC);
@@ -30,7 +30,10 @@ fn later_fragments_are_translated_like_the_first_fragment() {
         let fragments = asked.fragments(FROM_OUTSIDE, SIZE);
         assert_eq!(fragments.len(), 3);
         for (fragment, expected) in fragments.iter().zip(met.fragments(TUNNEL, SIZE)) {
-            assert_eq!(world.run("uplink_ingress", fragment), (REDIRECT, expected));
+            assert_eq!(
+                world.run("uplink_ingress", fragment),
+                (REDIRECT, hopped(expected))
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use orch_ebpf_common::{Be16, Delivery, EndpointKey, Flow, FlowKey, Origin, Phase, Vni};
 
-use crate::frames::{FROM_CLIENT, TUNNEL, fin, reset, segment, syn};
+use crate::frames::{FROM_CLIENT, TUNNEL, fin, hopped, reset, segment, syn};
 use crate::world::{CLIENT, OTHER_NODE, OUTSIDE, REDIRECT, VNI, World, published};
 
 const TASK_SIDE: (Ipv4Addr, u16) = (CLIENT, 80);
@@ -75,7 +75,12 @@ fn direct_return_answer_has_the_host_address_and_port_that_the_client_used() {
     };
     world.set("FLOWS", answers(50000), straight);
     let frame = segment(FROM_CLIENT, TASK_SIDE, (OUTSIDE, 50000), b"hello");
-    let expected = segment(FROM_CLIENT, (OTHER_NODE, 8080), (OUTSIDE, 50000), b"hello");
+    let expected = hopped(segment(
+        FROM_CLIENT,
+        (OTHER_NODE, 8080),
+        (OUTSIDE, 50000),
+        b"hello",
+    ));
     assert_eq!(world.run("task_ingress", &frame), (REDIRECT, expected));
 }
 

@@ -5,7 +5,9 @@ use std::net::Ipv6Addr;
 use orch_ebpf_common::{Address, DropReason, Network};
 
 use crate::egress::translated_port;
-use crate::frames::{FROM_CLIENT, Link, TO_CLIENT, ping, pong, segment, syn, udp, unreachable};
+use crate::frames::{
+    FROM_CLIENT, Link, TO_CLIENT, hopped, ping, pong, segment, syn, udp, unreachable,
+};
 use crate::world::{
     CLIENT_V6, GATEWAY_MAC, GATEWAY_V6, HOST_MAC, NODE_V6, OUTSIDE_V6, REDIRECT, VNI, World,
 };
@@ -54,11 +56,11 @@ fn tasks_packets_to_outside_have_the_hosts_source_address() {
     let outside = (OUTSIDE_V6, 443);
     let sent = world.run("task_ingress", &syn(FROM_CLIENT, CLIENT_SIDE, outside));
     let source = (NODE_V6, translated_port(&world));
-    assert_eq!(sent, (REDIRECT, syn(FROM_CLIENT, source, outside)));
+    assert_eq!(sent, (REDIRECT, hopped(syn(FROM_CLIENT, source, outside))));
 
     let answer = segment(FROM_OUTSIDE, outside, source, b"data");
     let back = world.run("uplink_ingress", &answer);
-    let expected = segment(TO_CLIENT, outside, CLIENT_SIDE, b"data");
+    let expected = hopped(segment(TO_CLIENT, outside, CLIENT_SIDE, b"data"));
     assert_eq!(back, (REDIRECT, expected));
 }
 
@@ -68,12 +70,12 @@ fn answer_to_a_ping_to_outside_finds_its_task_by_the_pings_identifier() {
     let asked = ping(FROM_CLIENT, CLIENT_V6, OUTSIDE_V6, 5);
     let sent = world.run("task_ingress", &asked);
     let id = translated_port(&world);
-    let expected = ping(FROM_CLIENT, NODE_V6, OUTSIDE_V6, id);
+    let expected = hopped(ping(FROM_CLIENT, NODE_V6, OUTSIDE_V6, id));
     assert_eq!(sent, (REDIRECT, expected));
 
     let answer = pong(FROM_OUTSIDE, OUTSIDE_V6, NODE_V6, id);
     let back = world.run("uplink_ingress", &answer);
-    let expected = pong(TO_CLIENT, OUTSIDE_V6, CLIENT_V6, 5);
+    let expected = hopped(pong(TO_CLIENT, OUTSIDE_V6, CLIENT_V6, 5));
     assert_eq!(back, (REDIRECT, expected));
 }
 

@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use orch_ebpf_common::{Be16, DropReason, FrontendKey};
 
 use crate::frames::{
-    FROM_CLIENT, Link, Side, TO_CLIENT, icmp_error, ping, segment, udp, unreachable,
+    FROM_CLIENT, Link, Side, TO_CLIENT, hopped, icmp_error, ping, segment, udp, unreachable,
 };
 use crate::world::{
     CLIENT_V6, GATEWAY_MAC, LOCAL_MAC, LOCAL_V6, NODE_V6, OUTSIDE_V6, PASS, REDIRECT, REMOTE_V6,
@@ -40,6 +40,7 @@ fn port_unreachable_from_outside_reaches_the_task_that_sent_the_datagram() {
     let mut world = World::new();
     let asked = udp(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE_V6, 53), b"question");
     let (_, sent) = world.run("task_ingress", &asked);
+    let asked = hopped(asked);
     // The error quotes only the packet's headers (48 bytes), or the whole packet (56 bytes).
     for len in [48, 56] {
         let error = icmp_error(
@@ -50,7 +51,7 @@ fn port_unreachable_from_outside_reaches_the_task_that_sent_the_datagram() {
             &packet(&sent)[..len],
         );
         let quoted = &packet(&asked)[..len];
-        let expected = icmp_error(TO_CLIENT, OUTSIDE_V6, CLIENT_V6, PORT, quoted);
+        let expected = hopped(icmp_error(TO_CLIENT, OUTSIDE_V6, CLIENT_V6, PORT, quoted));
         assert_eq!(world.run("uplink_ingress", &error), (REDIRECT, expected));
     }
 }
@@ -60,6 +61,7 @@ fn icmp_error_of_an_outside_router_keeps_its_source_address_type_and_parameters(
     let mut world = World::new();
     let asked = segment(FROM_CLIENT, CLIENT_SIDE, (OUTSIDE_V6, 443), &[7; 100]);
     let (_, sent) = world.run("task_ingress", &asked);
+    let asked = hopped(asked);
     // The quoted part may end before, within or after TCP's checksum, which is at the bytes 56 and
     // 57. The programs translate the checksum if it is complete.
     for (kind, len) in [
@@ -73,7 +75,7 @@ fn icmp_error_of_an_outside_router_keeps_its_source_address_type_and_parameters(
         if len == 57 {
             quoted[56] = packet(&sent)[56];
         }
-        let expected = icmp_error(TO_CLIENT, ROUTER, CLIENT_V6, kind, &quoted);
+        let expected = hopped(icmp_error(TO_CLIENT, ROUTER, CLIENT_V6, kind, &quoted));
         assert_eq!(world.run("uplink_ingress", &error), (REDIRECT, expected));
     }
 }
@@ -84,7 +86,13 @@ fn icmp_error_about_a_ping_finds_its_task_by_the_pings_identifier() {
     let asked = ping(FROM_CLIENT, CLIENT_V6, OUTSIDE_V6, 5);
     let (_, sent) = world.run("task_ingress", &asked);
     let error = icmp_error(FROM_OUTSIDE, ROUTER, NODE_V6, EXPIRED, packet(&sent));
-    let expected = icmp_error(TO_CLIENT, ROUTER, CLIENT_V6, EXPIRED, packet(&asked));
+    let expected = hopped(icmp_error(
+        TO_CLIENT,
+        ROUTER,
+        CLIENT_V6,
+        EXPIRED,
+        packet(&hopped(asked)),
+    ));
     assert_eq!(world.run("uplink_ingress", &error), (REDIRECT, expected));
 }
 
@@ -115,12 +123,18 @@ fn port_unreachable_is_translated_in_both_directions_of_a_published_port() {
     let refused = world.run("task_ingress", &unreachable(FROM_CLIENT, &met, 4));
     // The frame still has its old link-layer addresses. The kernel writes those of the next hop
     // when it carries out the redirect.
-    assert_eq!(refused, (REDIRECT, unreachable(FROM_CLIENT, &asked, 4)));
+    assert_eq!(
+        refused,
+        (REDIRECT, hopped(unreachable(FROM_CLIENT, &asked, 4)))
+    );
 
     let gave = udp(FROM_CLIENT, (CLIENT_V6, 80), OUTSIDE_SIDE, b"answer");
     let (_, sent) = world.run("task_ingress", &gave);
     let refused = world.run("uplink_ingress", &unreachable(FROM_OUTSIDE, &sent, 4));
-    assert_eq!(refused, (REDIRECT, unreachable(TO_CLIENT, &gave, 4)));
+    assert_eq!(
+        refused,
+        (REDIRECT, hopped(unreachable(TO_CLIENT, &hopped(gave), 4)))
+    );
 }
 
 #[test]

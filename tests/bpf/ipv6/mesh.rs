@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use orch_ebpf_common::{DropReason, Vni};
 
-use crate::frames::{FROM_CLIENT, Link, MOVABLE, ping, reset, segment, syn, udp};
+use crate::frames::{FROM_CLIENT, Link, MOVABLE, hopped, ping, reset, segment, syn, udp};
 use crate::world::{
     CLIENT_MAC, CLIENT_V6, GATEWAY_MAC, HOST_MAC, LOCAL, LOCAL_MAC, LOCAL_V6, NODE_V6, OUTSIDE_V6,
     PASS, REDIRECT, REMOTE_V6, World, published, published_v6,
@@ -25,7 +25,7 @@ fn published_port_leads_to_an_ipv6_task_which_sees_the_outside_clients_address()
     let mut world = World::new();
     world.serve_v6(published_v6(8080), 1, &[(REMOTE_V6, Some(80))]);
     let frame = syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);
-    let expected = syn(MOVABLE, OUTSIDE_SIDE, (REMOTE_V6, 80));
+    let expected = hopped(syn(MOVABLE, OUTSIDE_SIDE, (REMOTE_V6, 80)));
     assert_eq!(world.run("uplink_ingress", &frame), (REDIRECT, expected));
 }
 
@@ -39,7 +39,12 @@ fn answer_of_a_local_task_to_an_outside_client_has_the_hosts_address() {
     let back = world.run("task_ingress", &answer);
     // The frame still has its old link-layer addresses. The kernel writes those of the next hop
     // when it carries out the redirect.
-    let expected = segment(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, b"HTTP/1.1 200");
+    let expected = hopped(segment(
+        FROM_CLIENT,
+        NODE_SIDE,
+        OUTSIDE_SIDE,
+        b"HTTP/1.1 200",
+    ));
     assert_eq!(back, (REDIRECT, expected));
 }
 

@@ -8,7 +8,8 @@ use orch_ebpf_common::{Address, Be16, DropReason, Flow, Frontend, FrontendKey};
 
 use crate::datagram::{Carries, Datagram};
 use crate::frames::{
-    FROM_CLIENT, Link, MOVABLE, fin, icmp_error, segment, syn, syn_ack, udp, udp_without_checksum,
+    FROM_CLIENT, Link, MOVABLE, fin, hopped, icmp_error, segment, syn, syn_ack, udp,
+    udp_without_checksum,
 };
 use crate::world::{
     CLIENT, CLIENT_MAC, CLIENT_V6, GATEWAY_MAC, HOST_MAC, LOCAL, LOCAL_MAC, NODE, NODE_V6,
@@ -65,23 +66,23 @@ fn tcp_connection_of_an_ipv6_client_to_an_ipv4_task_is_translated_both_ways() {
     let mut world = world(CLIENT);
     let asked = syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);
     let (stand_in, met) = ask(&mut world, "uplink_ingress", &asked);
-    assert_eq!(met, syn(TO_CLIENT, stand_in, (CLIENT, 80)));
+    assert_eq!(met, hopped(syn(TO_CLIENT, stand_in, (CLIENT, 80))));
 
     let answer = syn_ack(FROM_CLIENT, (CLIENT, 80), stand_in);
-    let expected = syn_ack(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE);
+    let expected = hopped(syn_ack(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE));
     assert_eq!(world.run("task_ingress", &answer), (REDIRECT, expected));
 
     for payload in [&b""[..], b"odd", b"GET / HTTP/1.1", &[0xff; 999]] {
         let asked = segment(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE, payload);
-        let expected = segment(TO_CLIENT, stand_in, (CLIENT, 80), payload);
+        let expected = hopped(segment(TO_CLIENT, stand_in, (CLIENT, 80), payload));
         assert_eq!(world.run("uplink_ingress", &asked), (REDIRECT, expected));
 
         let answer = segment(FROM_CLIENT, (CLIENT, 80), stand_in, payload);
-        let expected = segment(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, payload);
+        let expected = hopped(segment(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, payload));
         assert_eq!(world.run("task_ingress", &answer), (REDIRECT, expected));
     }
     let last = fin(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);
-    let expected = fin(TO_CLIENT, stand_in, (CLIENT, 80));
+    let expected = hopped(fin(TO_CLIENT, stand_in, (CLIENT, 80)));
     assert_eq!(world.run("uplink_ingress", &last), (REDIRECT, expected));
 }
 
@@ -92,11 +93,11 @@ fn udp_datagrams_of_an_ipv6_client_to_an_ipv4_task_are_translated_both_ways() {
         let payload: Vec<u8> = (0..=255).cycle().skip(len).take(len).collect();
         let asked = udp(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE, &payload);
         let (stand_in, met) = ask(&mut world, "uplink_ingress", &asked);
-        let expected = udp(TO_CLIENT, stand_in, (CLIENT, 80), &payload);
+        let expected = hopped(udp(TO_CLIENT, stand_in, (CLIENT, 80), &payload));
         assert_eq!(met, expected, "{len} bytes");
 
         let answer = udp(FROM_CLIENT, (CLIENT, 80), stand_in, &payload);
-        let expected = udp(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, &payload);
+        let expected = hopped(udp(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, &payload));
         let back = world.run("task_ingress", &answer);
         assert_eq!(back, (REDIRECT, expected), "{len} bytes");
     }
@@ -107,11 +108,11 @@ fn ipv4_task_of_another_host_sees_an_ipv6_client_with_the_ingress_hosts_address(
     let mut world = world(REMOTE);
     let asked = syn(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE);
     let (stand_in, met) = ask(&mut world, "uplink_ingress", &asked);
-    assert_eq!(met, syn(MOVABLE, stand_in, (REMOTE, 80)));
+    assert_eq!(met, hopped(syn(MOVABLE, stand_in, (REMOTE, 80))));
 }
 
 #[test]
-fn translation_between_ipv6_and_ipv4_keeps_traffic_class_and_hop_limit() {
+fn translation_between_ipv6_and_ipv4_keeps_the_traffic_class_and_counts_one_hop() {
     let mut world = world(CLIENT);
     let stand_in = open(&mut world);
     let mut asked = segment(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE, b"hello");
@@ -125,7 +126,7 @@ fn translation_between_ipv6_and_ipv4_keeps_traffic_class_and_hop_limit() {
         .unwrap()
         .to_header();
     let class = ip.dscp.value() << 2 | ip.ecn.value();
-    assert_eq!((class, ip.time_to_live), (0xbb, 7));
+    assert_eq!((class, ip.time_to_live), (0xbb, 6));
     assert_eq!((ip.identification, ip.dont_fragment), (0, true));
     assert_eq!(ip.header_checksum, ip.calc_header_checksum());
 
@@ -137,7 +138,7 @@ fn translation_between_ipv6_and_ipv4_keeps_traffic_class_and_hop_limit() {
     let ip = Ipv6HeaderSlice::from_slice(&back[ETHERNET..])
         .unwrap()
         .to_header();
-    assert_eq!((ip.traffic_class, ip.hop_limit), (0xbb, 7));
+    assert_eq!((ip.traffic_class, ip.hop_limit), (0xbb, 6));
     assert_eq!(ip.flow_label.value(), 0);
 }
 
@@ -148,7 +149,7 @@ fn ethernet_padding_of_an_ipv4_answer_is_not_part_of_the_ipv6_packet() {
     let mut answer = segment(FROM_CLIENT, (CLIENT, 80), stand_in, b"");
     answer.resize(60, 0);
     let (verdict, back) = world.run("task_ingress", &answer);
-    let expected = segment(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, b"");
+    let expected = hopped(segment(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, b""));
     assert_eq!(
         (verdict, &back[..expected.len()]),
         (REDIRECT, expected.as_slice())
@@ -331,27 +332,28 @@ fn ipv4_task_gets_a_routers_packet_too_big_with_an_mtu_that_is_20_bytes_lower() 
     let stand_in = open(&mut world);
     let answer = segment(FROM_CLIENT, (CLIENT, 80), stand_in, &[7; 1400]);
     let (_, sent) = world.run("task_ingress", &answer);
+    let answer = hopped(answer);
 
     let too_big = |mtu: u32| (2, 0, mtu.to_be_bytes());
     let asked = error(FROM_OUTSIDE, (router, NODE_V6), too_big(1280), &sent);
-    let expected = error(
+    let expected = hopped(error(
         TO_CLIENT,
         (NODE, CLIENT),
         (3, 4, [0, 0, 0x04, 0xec]),
         &answer,
-    );
+    ));
     assert_eq!(world.run("uplink_ingress", &asked), (REDIRECT, expected));
 
     // The router's "packet too big" now quotes the whole packet, not only its beginning. The task
     // must still get the same ICMP error "fragmentation needed".
     let quoted = &sent[ETHERNET..];
     let asked = icmp_error(FROM_OUTSIDE, router, NODE_V6, too_big(1280), quoted);
-    let expected = error(
+    let expected = hopped(error(
         TO_CLIENT,
         (NODE, CLIENT),
         (3, 4, [0, 0, 0x04, 0xec]),
         &answer,
-    );
+    ));
     assert_eq!(world.run("uplink_ingress", &asked), (REDIRECT, expected));
 }
 
@@ -365,7 +367,12 @@ fn ipv4_task_gets_port_unreachable_from_its_ipv6_client() {
         let answer = udp(FROM_CLIENT, (CLIENT, 80), stand_in, &payload);
         let (_, sent) = world.run("task_ingress", &answer);
         let refused = error(FROM_OUTSIDE, (OUTSIDE_V6, NODE_V6), (1, 4, [0; 4]), &sent);
-        let expected = error(TO_CLIENT, (NODE, CLIENT), (3, 3, [0; 4]), &answer);
+        let expected = hopped(error(
+            TO_CLIENT,
+            (NODE, CLIENT),
+            (3, 3, [0; 4]),
+            &hopped(answer),
+        ));
         assert_eq!(world.run("uplink_ingress", &refused), (REDIRECT, expected));
     }
 }
@@ -376,7 +383,12 @@ fn port_unreachable_of_an_ipv4_task_reaches_its_ipv6_client() {
     let asked = udp(FROM_OUTSIDE, OUTSIDE_SIDE, NODE_SIDE, b"question");
     let (_, met) = ask(&mut world, "uplink_ingress", &asked);
     let refused = error(FROM_CLIENT, (CLIENT, NODE), (3, 3, [0; 4]), &met);
-    let expected = error(FROM_CLIENT, (NODE_V6, OUTSIDE_V6), (1, 4, [0; 4]), &asked);
+    let expected = hopped(error(
+        FROM_CLIENT,
+        (NODE_V6, OUTSIDE_V6),
+        (1, 4, [0; 4]),
+        &hopped(asked),
+    ));
     assert_eq!(world.run("task_ingress", &refused), (REDIRECT, expected));
 
     // The programs drop the task's "protocol unreachable" instead of translating it. ICMPv6 has no

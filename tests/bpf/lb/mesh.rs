@@ -4,7 +4,9 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use orch_ebpf_common::{Be16, Delivery, DropReason, FlowKey, FrontendKey};
 
-use crate::frames::{ADVERTISED, FROM_CLIENT, Link, ping, reset, segment, syn, udp, unreachable};
+use crate::frames::{
+    ADVERTISED, FROM_CLIENT, Link, hopped, ping, reset, segment, syn, udp, unreachable,
+};
 use crate::world::{
     CLIENT, CLIENT_MAC, GATEWAY_MAC, HOST_MAC, LOCAL, LOCAL_MAC, NODE, OUTSIDE, PASS, REDIRECT,
     REMOTE, SHOT, VNI, World, published,
@@ -31,7 +33,10 @@ fn published_port_leads_to_a_task_which_sees_the_outside_clients_address() {
     );
     assert_eq!(
         forward,
-        (REDIRECT, syn(ADVERTISED, OUTSIDE_SIDE, (REMOTE, 80)))
+        (
+            REDIRECT,
+            hopped(syn(ADVERTISED, OUTSIDE_SIDE, (REMOTE, 80)))
+        )
     );
 
     let key = FlowKey {
@@ -78,7 +83,12 @@ fn answer_of_a_local_task_to_an_outside_client_has_the_hosts_address() {
         back,
         (
             REDIRECT,
-            segment(FROM_CLIENT, NODE_SIDE, OUTSIDE_SIDE, b"HTTP/1.1 200")
+            hopped(segment(
+                FROM_CLIENT,
+                NODE_SIDE,
+                OUTSIDE_SIDE,
+                b"HTTP/1.1 200"
+            ))
         )
     );
 }

@@ -12,8 +12,8 @@ use orch_ebpf_common::{
 
 use crate::datagram::{Addresses, Carries, Datagram};
 use crate::frames::{
-    ADVERTISED, FROM_CLIENT, Link, MOVABLE, TO_CLIENT, TUNNEL, icmp_error, ping, reset, segment,
-    syn, udp, udp_without_checksum, wrapped,
+    ADVERTISED, FROM_CLIENT, Link, MOVABLE, TO_CLIENT, TUNNEL, hopped, icmp_error, ping, reset,
+    segment, syn, udp, udp_without_checksum, wrapped,
 };
 use crate::mss;
 use crate::tunnel::unwrap;
@@ -275,20 +275,20 @@ fn segment_size_of_an_outside_client_is_lowered_to_fit_the_tunnel_of_the_tasks_n
         let client = (at.outside, 50_000);
         let asked = mss::syn(FROM_OUTSIDE, client, node, false, &usual);
         let link = if at.is_v4() { ADVERTISED } else { MOVABLE };
-        let expected = mss::syn(link, client, task, false, &encrypted);
+        let expected = hopped(mss::syn(link, client, task, false, &encrypted));
         assert_encrypted(world.run("uplink_ingress", &asked), &expected);
 
         // The frames of test runs arrive on the loopback device, so it stands in for the splitter.
         world.change_config(|config| config.splitter_ifindex = LOOPBACK);
         let answer = decrypted(&mss::syn(TUNNEL, task, client, true, &usual));
-        let expected = mss::syn(TUNNEL, node, client, true, &encrypted);
+        let expected = hopped(mss::syn(TUNNEL, node, client, true, &encrypted));
         assert_eq!(world.run("split_in_ingress", &answer), (REDIRECT, expected));
 
         world.prepare_encryption();
         world.set("NETWORKS", VNI, Network::default());
         let client = (at.outside, 50_001);
         let asked = mss::syn(FROM_OUTSIDE, client, node, false, &usual);
-        let expected = mss::syn(link, client, task, false, &plain);
+        let expected = hopped(mss::syn(link, client, task, false, &plain));
         assert_eq!(world.run("uplink_ingress", &asked), (REDIRECT, expected));
     }
 }
@@ -303,13 +303,17 @@ fn datagram_to_the_encryption_port_is_left_to_the_host_even_if_a_service_publish
     let (client, node, task) = ((OUTSIDE, 50_000), (NODE, ENCRYPTION_PORT), (LOCAL, 80));
     let datagram = udp(FROM_OUTSIDE, client, node, b"handshake");
     let served = world.run("uplink_ingress", &datagram);
-    let expected = udp(TO_LOCAL, client, task, b"handshake");
+    let expected = hopped(udp(TO_LOCAL, client, task, b"handshake"));
     assert_eq!(served, (REDIRECT, expected), "without a WireGuard device");
     world.encrypt();
     let left = world.run("uplink_ingress", &datagram);
     assert_eq!(left, (PASS, datagram));
     let served = world.run("uplink_ingress", &syn(FROM_OUTSIDE, client, node));
-    assert_eq!(served, (REDIRECT, syn(TO_LOCAL, client, task)), "TCP");
+    assert_eq!(
+        served,
+        (REDIRECT, hopped(syn(TO_LOCAL, client, task))),
+        "TCP"
+    );
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use orch_ebpf_common::{Be16, Config, DropReason, EndpointKey, Flow, Frontend, FrontendKey};
 
 use crate::frames::{
-    ADVERTISED, FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, ping, syn, udp, wrapped,
+    ADVERTISED, FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, hopped, ping, syn, udp, wrapped,
 };
 use crate::world::{
     CLIENT, GATEWAY_MAC, HOST_MAC, LOCAL, LOCAL_MAC, NODE, OTHER_NODE, OUTSIDE, PASS, REDIRECT,
@@ -105,7 +105,10 @@ fn private_address_counts_as_fixed_but_gets_no_direct_server_return() {
         "uplink_ingress",
         &syn(FROM_OTHER_NODE, client, (NODE, 8080)),
     );
-    assert_eq!(sent, (REDIRECT, syn(ADVERTISED, client, (REMOTE, 80))));
+    assert_eq!(
+        sent,
+        (REDIRECT, hopped(syn(ADVERTISED, client, (REMOTE, 80))))
+    );
     for (_, flow) in world.flows() {
         assert_eq!(flow.flags & Flow::DIRECT_RETURN, 0);
     }

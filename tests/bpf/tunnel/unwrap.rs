@@ -9,8 +9,8 @@ use orch_ebpf_common::{
 };
 
 use crate::frames::{
-    FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, ping, reset, segment, syn, udp,
-    udp_without_checksum, unreachable, wrapped,
+    FROM_CLIENT, FROM_OTHER_NODE, Link, TUNNEL, hopped, ping, reset, segment, syn, udp,
+    udp_without_checksum, unreachable, with_hops, wrapped,
 };
 use crate::world::{
     CLIENT, CLIENT_MAC, Fate, GATEWAY_MAC, LOCAL, LOCAL_MAC, LOCAL_V6, NODE, OTHER_NODE, OUTSIDE,
@@ -126,7 +126,7 @@ fn only_ordinary_replies_to_an_outside_client_bypass_the_tunnel_device() {
         flow.phase = Phase::Established as u8;
         world.set("FLOWS", key, flow);
     }
-    let expected = segment(FROM_OTHER_NODE, (NODE, 8080), client, b"hello");
+    let expected = hopped(segment(FROM_OTHER_NODE, (NODE, 8080), client, b"hello"));
     assert_eq!(receive(&mut world, &reply), (REDIRECT, expected));
 
     assert_eq!(world.run_segmented("uplink_ingress", &reply, 2).0, PASS);
@@ -138,6 +138,10 @@ fn only_ordinary_replies_to_an_outside_client_bypass_the_tunnel_device() {
             reset(TUNNEL, task, client, 1, None),
         ),
         ("it must be learned", segment(tagged, task, client, b"hi")),
+        (
+            "its TTL runs out",
+            with_hops(segment(TUNNEL, task, client, b"hi"), 1),
+        ),
     ] {
         let frame = wrapped(&frame);
         assert_eq!(receive(&mut world, &frame), (PASS, frame), "{why}");

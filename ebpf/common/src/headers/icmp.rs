@@ -45,6 +45,8 @@ pub enum Unreachable {
     Host,
     /// Nothing listens on the port.
     Port,
+    /// The hop limit has run out. This is the message "time exceeded", which has the same form.
+    HopLimit,
 }
 
 impl IcmpHeader {
@@ -103,9 +105,11 @@ impl IcmpHeader {
             (true, Unreachable::Network) => (3, 0),
             (true, Unreachable::Host) => (3, 1),
             (true, Unreachable::Port) => (3, 3),
+            (true, Unreachable::HopLimit) => (11, 0),
             (false, Unreachable::Network) => (1, 0),
             (false, Unreachable::Host) => (1, 3),
             (false, Unreachable::Port) => (1, 4),
+            (false, Unreachable::HopLimit) => (3, 0),
         };
         Self::error(kind, code)
     }

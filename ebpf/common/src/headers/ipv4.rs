@@ -35,6 +35,8 @@ impl Ipv4Header {
     pub const LEN: usize = size_of::<Self>();
     /// Offset of the type of service.
     pub const TOS: usize = core::mem::offset_of!(Self, tos);
+    /// Offset of the TTL, which the protocol and the checksum follow.
+    pub const TTL: usize = core::mem::offset_of!(Self, ttl);
     /// Offset of the checksum.
     pub const CHECKSUM: usize = core::mem::offset_of!(Self, checksum);
     /// Offset of the source address.
@@ -104,6 +106,13 @@ impl Ipv4Header {
         self
     }
 
+    /// The two words at [`Self::TTL`] after a router has lowered the TTL, which must not be 0.
+    #[inline(always)]
+    pub const fn after_hop([word, sum]: [Be16; 2]) -> [Be16; 2] {
+        let lowered = Be16::new(word.get().wrapping_sub(1 << 8));
+        [lowered, checksum::replace(sum, word, lowered)]
+    }
+
     /// The headers of the two fragments that result when the packet is cut after `bytes` of its
     /// payload, a multiple of 8. The packet may be a fragment itself.
     #[inline(always)]
@@ -156,6 +165,16 @@ mod tests {
         let passed_on = made.passed_on(0xb8, 7);
         assert_eq!((passed_on.tos, passed_on.ttl), (0xb8, 7));
         assert_eq!(checksum::finish(passed_on.sum()), Be16::ZERO);
+    }
+
+    #[test]
+    fn ipv4_header_after_a_hop_equals_one_that_is_built_with_the_lower_ttl() {
+        let words = |it: Ipv4Header| [Be16::from_bytes([it.ttl, it.protocol]), it.checksum];
+        for id in 0..=u16::MAX {
+            let id = Be16::new(id);
+            let [before, after] = [64, 63].map(|ttl| Ipv4Header { id, ..HEADER }.passed_on(0, ttl));
+            assert_eq!(Ipv4Header::after_hop(words(before)), words(after));
+        }
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub struct Ipv6Header {
 impl Ipv6Header {
     /// Length in bytes.
     pub const LEN: usize = size_of::<Self>();
+    /// Offset of the next header's number, which the hop limit follows.
+    pub const NEXT: usize = core::mem::offset_of!(Self, next);
     /// Offset of the source address.
     pub const SOURCE: usize = core::mem::offset_of!(Self, source);
     /// Offset of the destination address.

@@ -99,6 +99,7 @@ pub fn ingress(skb: Skb) -> Outcome {
 
 #[inline(always)]
 fn receive(packet: &mut Packet, way: Option<&Way>) -> Outcome {
+    packet.comes_from_outside();
     let scratch = scratch()?;
     if way.is_some() {
         packet.note_key(&mut scratch.key, Vni::HOST);

@@ -10,8 +10,8 @@ use crate::lb::refusal::{can_be_served, count_refused, refuse};
 use crate::lb::{backend, hold};
 use crate::parse::packet::{Kind, Packet};
 use crate::policy::clients;
-use crate::route::decision::{ECHOED, HOLD, HOST_UNREACHABLE, OPEN, Outcome, verdict};
-use crate::route::{deliver, egress};
+use crate::route::decision::{ECHOED, EXPIRED, HOLD, HOST_UNREACHABLE, OPEN, Outcome, verdict};
+use crate::route::{deliver, egress, hop};
 use crate::state::maps;
 use crate::state::scratch::{Scratch, copy};
 use crate::state::shared::Shared;
@@ -118,6 +118,10 @@ fn try_published(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     let is_outside = scratch.reply_path.delivery == Delivery::Uplink as u8 && !is_hidden;
     clients::admit(packet, scratch, frontend, is_outside)
         .inspect_err(|_| count_refused(frontend.service))?;
+    // Before a backend is chosen, which would be ejected for not answering what it never got.
+    if packet.is_of_outside() && hop::is_last(packet) {
+        return Ok(EXPIRED);
+    }
     if hold::applies(packet, frontend) {
         return Ok(HOLD);
     }

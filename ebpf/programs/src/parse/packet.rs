@@ -122,6 +122,7 @@ impl Packet {
     const OF_TASK: u8 = 16;
     const MARKED: u8 = 32;
     const OTHER_KEY: u8 = 64;
+    const OF_OUTSIDE: u8 = 128;
 
     /// A packet whose headers have not been read yet. [`Self::read`] reads them. That step is
     /// separate, so that `new` need not return a `Result`: when the compiler moves a `Result` that
@@ -248,6 +249,18 @@ impl Packet {
     #[inline(always)]
     pub fn is_of_task(&self) -> bool {
         self.signs & Self::OF_TASK != 0
+    }
+
+    /// Records that the packet arrived by an uplink or a bridge, and not inside a tunnel packet.
+    #[inline(always)]
+    pub fn comes_from_outside(&mut self) {
+        self.note(Self::OF_OUTSIDE, true);
+    }
+
+    /// Whether the packet enters the cluster at this host.
+    #[inline(always)]
+    pub fn is_of_outside(&self) -> bool {
+        self.signs & Self::OF_OUTSIDE != 0
     }
 
     /// Records that the key of the packet's flow may not have the packet's addresses.

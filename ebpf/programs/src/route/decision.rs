@@ -66,6 +66,8 @@ decisions! {
     SEND_BACK, SendBack = 0x89;
     /// Hand the packet to the daemon, see [`crate::lb::hold`].
     HOLD, Hold = 0x8a;
+    /// Answer with ICMP "time exceeded", see [`crate::route::hop`].
+    EXPIRED, Expired = 0x8b;
 }
 
 /// A result that is at least this number means that the packet is dropped: the result minus

@@ -10,16 +10,20 @@ use crate::conntrack::{floating, recent};
 use crate::parse::packet::{Headers, Packet};
 use crate::rewrite::nat::rewrite;
 use crate::rewrite::{family, mss};
-use crate::route::decision::{DROPPED, Outcome, REFUSED, TOO_BIG, verdict};
-use crate::route::{cut, mtu};
+use crate::route::decision::{DROPPED, EXPIRED, Outcome, REFUSED, TOO_BIG, verdict};
+use crate::route::{cut, hop, mtu};
 use crate::state::maps;
 use crate::state::scratch::{Arrival, reread, room};
 use crate::tunnel::{encrypted, lost, wrap};
 
+const TUNNEL: u8 = Delivery::Tunnel as u8;
+const UPLINK: u8 = Delivery::Uplink as u8;
+const ENDPOINT: u8 = Delivery::Endpoint as u8;
+
 /// Rewrites a packet as its flow says, and delivers it. Returns a [`verdict`], or a decision that
-/// the caller has to carry out: to refuse the packet, to answer that it is too big, or to cut it.
-/// If the task to which the flow leads is unknown, the packet stays unchanged, and [`lacks_task`]
-/// is true for the result.
+/// the caller has to carry out: to refuse the packet, to answer that it is too big or has run out
+/// of hops, or to cut it. If the task to which the flow leads is unknown, the packet stays
+/// unchanged, and [`lacks_task`] is true for the result.
 ///
 /// `known` is what [`crate::conntrack::recent`] remembers from an earlier packet of the connection:
 /// the task to which the flow leads, or [`Endpoint::NONE`] if the flow leads elsewhere.
@@ -55,8 +59,14 @@ extern "C" fn deliver_by_flow(
 /// the shortest path. It is for packets whose task [`crate::conntrack::recent`] remembers.
 #[inline(always)]
 pub fn to_known(packet: &Packet, flow: &Flow, task: &Endpoint) -> Outcome {
+    if packet.is_of_outside() && hop::is_last(packet) {
+        return Ok(EXPIRED);
+    }
     if !rewrite(packet, flow) {
         return Err(DropReason::RewriteFailed);
+    }
+    if packet.is_of_outside() {
+        hop::count(packet)?;
     }
     to_task(packet, task)
 }
@@ -68,11 +78,26 @@ pub const fn lacks_task(verdict: i32) -> bool {
     verdict == DROPPED + DropReason::UnknownEndpoint as i32
 }
 
+/// Whether a packet enters or leaves the cluster at this host. The flow is read again, so that no
+/// caller keeps the result on its stack.
+#[inline(always)]
+fn is_hop(packet: &Packet, flow: &Flow) -> bool {
+    packet.is_of_outside() || reread(&flow.delivery) == UPLINK
+}
+
+#[inline(always)]
+fn count_hop(packet: &Packet, flow: &Flow) -> Result<(), DropReason> {
+    match is_hop(packet, flow) {
+        true => hop::count(packet),
+        false => Ok(()),
+    }
+}
+
 #[inline(always)]
 fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcome {
-    const TUNNEL: u8 = Delivery::Tunnel as u8;
-    const UPLINK: u8 = Delivery::Uplink as u8;
-    const ENDPOINT: u8 = Delivery::Endpoint as u8;
+    if hop::is_last(packet) && is_hop(packet, flow) {
+        return Ok(EXPIRED);
+    }
     if lost::has_client_of(flow) {
         return Ok(REFUSED);
     }
@@ -113,6 +138,7 @@ fn try_by_flow(packet: &Packet, flow: &Flow, known: Option<&Endpoint>) -> Outcom
     }
     mss::clamp(packet, flow, is_remote);
     rewritten(packet, flow)?;
+    count_hop(packet, flow)?;
     if flow.flags & Flow::FLOATING != 0 {
         floating::tag_packet(flow);
     }

@@ -3,7 +3,7 @@
 
 use aya_ebpf::bindings::{__sk_buff, TC_ACT_SHOT};
 use orch_ebpf_common::headers::{Part, Unreachable};
-use orch_ebpf_common::{Config, DropReason};
+use orch_ebpf_common::{Config, DropReason, Origin};
 
 use crate::conntrack::new_flow;
 use crate::lb::{hold, service};
@@ -11,7 +11,7 @@ use crate::parse::packet::{Headers, Kind, Packet};
 use crate::respond::{icmp, refusals, sctp_abort, tcp_reset};
 use crate::route::decision::{Decision, FORWARD, OPEN, Outcome, PUBLISHED, SEND_BACK, verdict};
 use crate::route::{cut, deliver};
-use crate::state::scratch::{Scratch, scratch};
+use crate::state::scratch::{Scratch, copy, scratch};
 
 /// Carries out the decision in `outcome`, and returns the resulting tc verdict, or a reason to drop
 /// the packet as [`verdict`] encodes it. If `outcome` is not a decision, but already a tc verdict
@@ -37,15 +37,16 @@ extern "C" fn settle_decision(
     decision: i32,
 ) -> i32 {
     // SAFETY: the only caller, `settle`, passes the pointers of `Packet::raw`, and keeps that
-    // packet borrowed during the call.
+    // packet borrowed during the call. Its headers change only if it becomes a response, and the
+    // program then ends without using them again.
     match unsafe { Packet::from_raw(skb, config, headers) } {
-        Some(packet) => verdict(carry_out(&packet, decision)),
+        Some(mut packet) => verdict(carry_out(&mut packet, decision)),
         None => verdict(Err(DropReason::NotConfigured)),
     }
 }
 
 #[inline(always)]
-fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
+fn carry_out(packet: &mut Packet, mut decision: i32) -> Outcome {
     let scratch = scratch()?;
     // The order of the steps matters, because each can return the decision for a later one:
     // `PUBLISHED` usually leads to `OPEN`, and `OPEN` to `FORWARD`.
@@ -82,7 +83,7 @@ fn carry_out(packet: &Packet, mut decision: i32) -> Outcome {
 /// ABORT for SCTP, "port unreachable" for UDP, and "host unreachable" for a ping. Other packets,
 /// and fragments after the first, are dropped without one.
 #[inline(always)]
-fn respond(packet: &Packet, scratch: &mut Scratch, decision: Decision) -> Outcome {
+fn respond(packet: &mut Packet, scratch: &mut Scratch, decision: Decision) -> Outcome {
     let what = match decision {
         Decision::Refused => match packet.kind {
             _ if packet.ip.part == Part::Later => return Err(DropReason::Fragment),
@@ -94,6 +95,14 @@ fn respond(packet: &Packet, scratch: &mut Scratch, decision: Decision) -> Outcom
         },
         Decision::HostUnreachable => Unreachable::Host,
         Decision::NoRoute => Unreachable::Network,
+        Decision::Expired => {
+            // A response comes from the packet's destination. For a task's packet to another
+            // machine, `traceroute` must see this host instead.
+            if packet.is_of_task() && scratch.forward.origin == Origin::Direct as u8 {
+                copy(&mut packet.ip.destination, &scratch.forward.source);
+            }
+            Unreachable::HopLimit
+        }
         Decision::Echoed => return Ok(icmp::echo_reply(packet)),
         Decision::TooBig => return Ok(icmp::too_big(packet)),
         // Never occurs: `carry_out` handles these itself.

@@ -22,7 +22,7 @@ use crate::parse::packet::{Headers, Kind, L3, Packet};
 use crate::policy;
 use crate::rewrite::{family, nat};
 use crate::route::decision::{Outcome, PASS, verdict};
-use crate::route::{deliver, mtu};
+use crate::route::{deliver, hop, mtu};
 use crate::state::maps;
 use crate::state::scratch::{Scratch, scratch};
 use crate::tunnel::{congestion, encrypted, tunnel_port, wrap};
@@ -174,7 +174,10 @@ fn try_deliver(mut packet: Packet, scratch: &mut Scratch) -> Outcome {
     }
     match receiver {
         Receiver::Task(task) | Receiver::TaskByFlow(task) => deliver::to_task(&packet, task),
-        Receiver::Client => Ok(packet.skb.to_next_hop(scratch.forward.ifindex)),
+        Receiver::Client => {
+            hop::count(&packet)?;
+            Ok(packet.skb.to_next_hop(scratch.forward.ifindex))
+        }
     }
 }
 
@@ -261,6 +264,9 @@ fn is_ordinary_reply(packet: &Packet, flow: &Flow) -> bool {
     let is_mid_stream = !packet.synchronizes() && !packet.closes();
     let is_whole = packet.skb.gso_size() == 0 && packet.ip.part == Part::Whole;
     if flow.origin != flow::REPLY || !flow.enters_here() || !is_mid_stream || !is_whole {
+        return false;
+    }
+    if hop::is_last(packet) {
         return false;
     }
     let tag = packet.skb.tag(TunnelHeaders::LEN);

@@ -12,6 +12,9 @@ use super::access::{self, admits};
 use super::balance::{self, Asked};
 use super::{Answer, Cluster, Entry, Host, Outcome, Packet, Transport, to_backend};
 
+/// The step for a packet that enters or leaves the cluster.
+const HOP: &str = "the node is a hop: it lowers the hop limit, which must be at least 2";
+
 /// What a host's program decides about a packet: the steps and the outcomes.
 pub(super) fn decide(
     cluster: &Cluster,
@@ -192,6 +195,7 @@ impl<'a> Decision<'a> {
                 source,
                 ..self.packet
             };
+            self.say(HOP);
             let step = "the source is translated to the host's address and a host port (SNAT)";
             return self.end(step, Outcome::Outside(packet));
         }
@@ -288,6 +292,9 @@ impl<'a> Decision<'a> {
         let ban = access::ban(&self.host.desired, client, self.cluster.now);
         if let Some(range) = ban.filter(|_| self.entry == Entry::Uplink && !is_node) {
             return self.drop(format!("{range} is banned"), DropReason::Banned);
+        }
+        if self.entry == Entry::Uplink {
+            self.say(HOP);
         }
         let family = Family::of(self.packet.destination);
         let served = pool.backends.first().map(|task| Family::of(task.address));
