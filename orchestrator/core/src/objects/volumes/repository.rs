@@ -56,15 +56,25 @@ impl Repository {
         Self::from_variables(variables)
     }
 
-    /// Fails if [`Self::parse`] takes a comment or a quote for a part of a value, where a shell
-    /// would not. Stored files keep that meaning, so this is only for those that come into use.
+    /// Fails if [`Self::parse`] takes a comment, a quote, an escape or a variable for a part of a
+    /// value, where a shell would not. Stored files keep that meaning, so this is only for those
+    /// that come into use.
     pub fn check_unambiguous(content: &[u8]) -> Result<(), String> {
         for (line, number) in lines(&decode(content)?) {
-            if let Some(what) = line.split_once('=').and_then(|(_, value)| ambiguity(value)) {
+            let value = line.split_once('=').map_or("", |(_, value)| value);
+            if let Some(what) = ambiguity(value) {
                 return Err(format!(
                     "line {number} has {what}, which would become a part of the value: remove it. \
                      If it belongs there, as for a repository that was created with this line, \
                      enclose everything after \"=\" in quotes of a kind that it does not begin with"
+                ));
+            }
+            if let Some(what) = expansion(value.trim()) {
+                return Err(format!(
+                    "line {number} has {what}, which orchd would take literally and a shell would \
+                     not: write the value itself in single quotes, as in NAME='pa$ss'. For a \
+                     repository that orchd has created with this line, keep every character of \
+                     the value and change only the quotes"
                 ));
             }
         }
@@ -143,6 +153,21 @@ fn ambiguity(text: &str) -> Option<&'static str> {
     }
 }
 
+/// What a shell or Compose would replace in a value. Both leave one in single quotes alone.
+fn expansion(value: &str) -> Option<&'static str> {
+    let inner = unquoted(value);
+    let is_quoted = inner != value;
+    if is_quoted && value.starts_with('\'') {
+        None
+    } else if inner.contains('\\') {
+        Some("a backslash")
+    } else if inner.contains('`') || inner.strip_suffix('$').unwrap_or(inner).contains('$') {
+        Some("a \"$\" or a backtick")
+    } else {
+        None
+    }
+}
+
 fn is_allowed(name: &str) -> bool {
     ALLOWED.iter().any(|prefix| name.starts_with(prefix))
 }
@@ -197,6 +222,26 @@ mod tests {
         for value in ["#pw", "p#w", "two words", "it's", "'#pw'", ""] {
             assert_eq!(Repository::check_unambiguous(&file(value)), Ok(()));
         }
+    }
+
+    #[test]
+    fn escape_or_variable_is_refused_but_keeps_its_meaning_and_can_be_quoted() {
+        let file = |value: &str| format!("{CLEAN}RESTIC_PASSWORD={value}").into_bytes();
+        for password in [
+            r"pw\$x", r#"pw\"x"#, r"pw\x", "pw$x", "pw${X}", "pw$$", "pw`x`",
+        ] {
+            let single = file(&format!("'{password}'"));
+            assert_eq!(Repository::check_unambiguous(&single), Ok(()));
+            let meant = Repository::parse(&single).unwrap();
+            assert_eq!(meant.variables()["RESTIC_PASSWORD"], password);
+            for old in [file(password), file(&format!("\"{password}\""))] {
+                let error = Repository::check_unambiguous(&old).unwrap_err();
+                assert!(error.contains("line 3") && error.contains("single quotes"));
+                assert!(!error.contains("pw"), "{error}");
+                assert_eq!(Repository::parse(&old).as_ref(), Ok(&meant));
+            }
+        }
+        assert_eq!(Repository::check_unambiguous(&file("pw$")), Ok(()));
     }
 
     #[test]
