@@ -192,7 +192,7 @@ fn as_deployer(stage: &Stage, token: &str, words: &str, refusal: Option<&str>) -
 
 fn create_token(stage: &Stage, name: &str, grants: &str) -> Result<()> {
     let (n1, context) = (stage.host(1)?, https::file(name));
-    let create = format!("token create {name} --role deployer --stack red {grants} --context");
+    let create = format!("token create {name} --role deployer --stack red {grants} --context-file");
     lab::orchctl(n1).words(&create).arg(&context).ok()?;
     let docker = lab::docker(n1, Daemon::Engine).env("DOCKER_CONFIG", https::file("docker"));
     docker

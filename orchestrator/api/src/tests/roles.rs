@@ -180,7 +180,9 @@ async fn every_route_admits_exactly_its_roles_and_unlisted_ones_only_admins() {
     ];
     let all = Vec::from_iter(listed.chain(unlisted.map(|it| (it.to_owned(), Role::Admin))));
     for role in Role::ALL {
-        let client = Client::with(&host, &api, role.as_str(), json!({"Role": role.as_str()})).await;
+        let stacks = Vec::from_iter((role == Role::Deployer).then_some("*"));
+        let rights = json!({"Role": role.as_str(), "Stacks": stacks});
+        let client = Client::with(&host, &api, role.as_str(), rights).await;
         for (request, needed) in &all {
             // The body is invalid, so that no handler changes anything.
             let status = client
@@ -280,7 +282,8 @@ async fn caller_with_a_stack_learns_nothing_about_others_from_any_route() {
 #[tokio::test]
 async fn refusal_names_the_field_and_is_audited_without_its_value() {
     let (host, api) = enabled().await;
-    let client = Client::with(&host, &api, "ci", json!({"Role": "deployer"})).await;
+    let rights = json!({"Role": "deployer", "Stacks": ["*"]});
+    let client = Client::with(&host, &api, "ci", rights).await;
     let container = json!({"Image": "web", "Mounts": [{"Type": "bind", "Source": "/swordfish", "Target": "/x"}]});
     let spec = json!({"Name": "a_b", "Labels": {"com.docker.stack.namespace": "a"}, "TaskTemplate": {"ContainerSpec": container}});
     let (status, body) = client.ask("POST /services/create", spec).await;

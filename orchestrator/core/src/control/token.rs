@@ -11,7 +11,7 @@ use super::ControlError;
 use crate::base::ids::TokenId;
 use crate::base::time::Timestamp;
 use crate::objects::net::Protocol;
-use crate::objects::token::{Grants, RemoteApi, Rights, Role, pattern_prefix};
+use crate::objects::token::{ALL_STACKS, Grants, RemoteApi, Rights, Role, pattern_prefix};
 use crate::objects::{Cluster, Token};
 use crate::store::{ObjectKey, State, Tx};
 use crate::validate::is_dns_name;
@@ -162,7 +162,7 @@ fn update(tx: &mut Tx<'_>, change: &TokenUpdate) -> Result<(), ControlError> {
     let stacks = &(&rights.stacks - &change.removed_stacks) | &change.added_stacks;
     if stacks.is_empty() != rights.stacks.is_empty() {
         let reason = match stacks.is_empty() {
-            true => "would get all stacks by losing its last one: add another, or remove the token",
+            true => "cannot lose its last stack: add another, or remove the token",
             false => "has all stacks already: to limit it, create another token with --stack",
         };
         return Err(ControlError::FailedPrecondition(format!(
@@ -195,13 +195,26 @@ fn check_name(kind: &str, name: &str) -> Result<(), ControlError> {
     })
 }
 
+fn check_stacks(Rights { role, stacks, .. }: &Rights) -> Result<(), ControlError> {
+    let refusal = if !stacks.is_empty() && !matches!(role, Role::Viewer | Role::Deployer) {
+        format!("the role {role} cannot be limited to stacks: use viewer or deployer")
+    } else if stacks.is_empty() && *role == Role::Deployer {
+        "a deployer's token must name its stacks: add --stack NAME, or --stack '*' for all stacks \
+         with their data and secrets"
+            .to_owned()
+    } else if stacks.contains(ALL_STACKS) && stacks.len() > 1 {
+        "'*' covers all stacks, so the other names would not limit the token: leave it out, or \
+         remove it with --stack-rm '*'"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(ControlError::invalid(refusal))
+}
+
 fn check_rights(rights: &Rights) -> Result<(), ControlError> {
     let (role, grants) = (rights.role, &rights.grants);
-    if !rights.stacks.is_empty() && !matches!(role, Role::Viewer | Role::Deployer) {
-        return Err(ControlError::invalid(format!(
-            "the role {role} cannot be limited to stacks: use viewer or deployer"
-        )));
-    }
+    check_stacks(rights)?;
     if grants.logs && role != Role::Viewer {
         return Err(ControlError::invalid(format!(
             "the role {role} cannot have --logs: it is for viewers; higher roles include it"
@@ -245,6 +258,7 @@ fn check_rights(rights: &Rights) -> Result<(), ControlError> {
         .flat_map(|(kind, names)| names.iter().map(move |it| (kind, it)));
     names.try_for_each(
         |(kind, name)| match *kind == "stack" && name.contains('*') {
+            true if name == ALL_STACKS => Ok(()),
             true => check_pattern(name),
             false => check_name(kind, name),
         },

@@ -47,7 +47,7 @@ pub struct TokenCreate {
     #[arg(long, value_name = "ROLE", ignore_case = true,
         value_parser = ["viewer", "deployer", "operator", "admin", "bouncer"])]
     pub role: String,
-    /// Limit a viewer or deployer to this stack, or a pattern like 'shop-*' [default: all stacks]
+    /// A stack, a pattern like 'shop-*', or '*' for all. Required for a deployer; limits a viewer
     #[arg(long, value_name = "STACK", value_delimiter = ',')]
     pub stack: Vec<String>,
     /// Let a deployer join this shared network
@@ -56,7 +56,7 @@ pub struct TokenCreate {
     /// Let a deployer publish these ports
     #[arg(long, value_name = "PORT[-PORT][/PROTOCOL]", value_delimiter = ',')]
     pub port: Vec<String>,
-    /// Let a deployer use this secret from outside its stacks
+    /// Let a deployer mount, and so read, this secret from outside its stacks
     #[arg(long, value_name = "SECRET", value_delimiter = ',')]
     pub secret: Vec<String>,
     /// Let a deployer use this config from outside its stacks

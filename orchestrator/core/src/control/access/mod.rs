@@ -4,6 +4,7 @@
 //! object can change in between. A deployer may touch an object only if it could have created it
 //! both as it is and as it will be.
 
+mod backups;
 mod clones;
 mod container;
 mod pattern;
@@ -126,13 +127,17 @@ impl Actor {
     pub fn authorize_draft(&self, state: &State, spec: &ServiceSpec) -> Verdict {
         self.as_deployer(state, |deployer| {
             let stack = deployer.of(&spec.labels)?;
+            let without_networks = all([
+                stack.check_draft(spec),
+                deployer.check_owners(spec),
+                deployer.check_retention(spec),
+            ]);
             if spec.networks().is_empty() {
-                return all([stack.check_draft(spec), deployer.check_owners(spec)]);
+                return without_networks;
             }
             let old = state.service_by_name(&spec.name);
             all([
-                stack.check_draft(spec),
-                deployer.check_owners(spec),
+                without_networks,
                 stack.check_networks(spec),
                 stack.check_new_aliases(old.map(AsRef::as_ref), spec),
             ])
@@ -380,6 +385,7 @@ impl Deployer<'_> {
         old.map_or(Ok(()), |old| self.check_existing(old))?;
         all([
             self.check_service(new),
+            self.check_retention(new),
             self.of(&new.labels)?.check_new_aliases(old, new),
         ])?;
         let kept = old.filter(|old| old.credentials.is_some() && !has_login);

@@ -214,14 +214,7 @@ local_ingress: _,
         if self.check_name("", repository).is_ok() {
             return Err(own_repository(&field));
         }
-        match self.deployer.grants.secrets.contains(repository) {
-            true => Ok(()),
-            false => Err(needs_grant(
-                field,
-                "this repository",
-                &format!("--secret {repository}"),
-            )),
-        }
+        self.deployer.check_shared_repository(&field, repository)
     }
 
     fn check_port(&self, port: &PortConfig) -> Verdict {

@@ -166,14 +166,7 @@ impl<'a> Deployer<'a> {
         if is_writable {
             return Err(own_repository(field));
         }
-        match self.grants.secrets.contains(secret) {
-            true => Ok(()),
-            false => Err(needs_grant(
-                field,
-                "this repository",
-                &format!("--secret {secret}"),
-            )),
-        }
+        self.check_shared_repository(field, secret)
     }
 
     /// Fails unless a pushed image with this name is the deployer's.
@@ -326,7 +319,7 @@ pub(super) fn own_repository(field: &str) -> ControlError {
     needs_edit(
         field,
         "a backup repository in a secret of the stack",
-        "name a secret that an admin has created and granted",
+        "name a secret that an admin has created outside of stacks",
     )
 }
 

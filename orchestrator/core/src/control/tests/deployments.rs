@@ -117,7 +117,9 @@ fn token_is_refused_for_an_invalid_or_taken_name_and_for_rights_that_its_role_ca
             "team/app",
             "cannot have these grants",
         ),
-        ("a", Role::Deployer, "", "team/app:1", "without a tag"),
+        ("a", Role::Deployer, "shop", "team/app:1", "without a tag"),
+        ("a", Role::Deployer, "", "", "must name its stacks"),
+        ("all", Role::Deployer, "*", "", ""),
         ("a", Role::Deployer, "a b", "", "invalid stack name"),
     ];
     for (number, (name, role, stack, image, expected)) in (1..).zip(cases) {

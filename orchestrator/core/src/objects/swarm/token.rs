@@ -20,6 +20,8 @@ pub const STACK: &str = "com.docker.stack.namespace";
 /// The labels by which a volume or container belongs to a stack, or to the Compose project of the
 /// same name.
 pub const OWNER_LABELS: [&str; 2] = [STACK, "com.docker.compose.project"];
+/// The entry in a token's stacks that covers every stack.
+pub const ALL_STACKS: &str = "*";
 
 /// The stack of an object with these labels.
 pub fn stack_of(labels: &Labels) -> Option<&str> {
@@ -91,7 +93,8 @@ impl Token {
 pub struct Rights {
     /// The role.
     pub role: Role,
-    /// The stacks of a viewer or deployer, by name or by pattern; empty for all.
+    /// The stacks of a viewer or deployer, by name, by pattern or as [`ALL_STACKS`]. Empty if it is
+    /// not limited, which a deployer's token always is.
     pub stacks: BTreeSet<String>,
     /// What it may do beyond its role.
     pub grants: Grants,
@@ -114,8 +117,8 @@ impl Rights {
 
     /// Whether it has lost nothing of its `former` stacks and grants.
     pub fn includes(&self, former: &Self) -> bool {
-        let has_stacks = self.stacks.is_empty()
-            || (!former.stacks.is_empty() && self.stacks.is_superset(&former.stacks));
+        let covers = self.stacks.contains(ALL_STACKS) || self.stacks.is_superset(&former.stacks);
+        let has_stacks = self.stacks.is_empty() || (!former.stacks.is_empty() && covers);
         self.role == former.role
             && has_stacks
             && self.grants.flags().is_superset(&former.grants.flags())
@@ -126,6 +129,7 @@ impl Rights {
         match self.stacks.is_empty() {
             true if self.role == Role::Deployer => Scope::AllStacks,
             true => Scope::Cluster,
+            false if self.stacks.contains(ALL_STACKS) => Scope::AllStacks,
             false => Scope::Stacks(self.stacks.clone()),
         }
     }
@@ -166,7 +170,7 @@ impl Scope {
 pub struct Grants {
     /// Networks to join, by name.
     pub networks: BTreeSet<String>,
-    /// Secrets to mount or to back up to, by name.
+    /// Secrets to mount, by name.
     pub secrets: BTreeSet<String>,
     /// Configs to mount, by name.
     pub configs: BTreeSet<String>,

@@ -1,6 +1,6 @@
 //! What the cluster knows of a volume's backups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -23,6 +23,9 @@ pub struct Backups {
     /// The repositories that it was saved to or restored from. None of them is initialized again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locations: BTreeSet<Location>,
+    /// The retention rules of the last backup to its own repository. Empty keeps all.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub keep: BTreeMap<String, u32>,
     /// Why its old snapshots could not be deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_error: Option<String>,

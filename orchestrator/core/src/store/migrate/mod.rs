@@ -10,6 +10,7 @@ mod fields;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod volumes;
 
 use rmpv::Value;
@@ -66,6 +67,12 @@ const STEPS: &[Step] = &[
         kind: "Operation",
         table: "operations",
         apply: volumes::name_writer,
+    },
+    Step {
+        before: Level(7),
+        kind: "Token",
+        table: "tokens",
+        apply: tokens::name_all_stacks,
     },
 ];
 

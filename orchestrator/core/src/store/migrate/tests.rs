@@ -4,8 +4,11 @@ use rmpv::Value;
 
 use super::fields::Fields;
 use crate::base::codec;
+use crate::base::ids::TokenId;
 use crate::base::time::Timestamp;
-use crate::objects::{Cause, Level, Reason, Task};
+use crate::objects::artifact::Digest;
+use crate::objects::token::{Rights, Role};
+use crate::objects::{Cause, Level, Meta, Reason, Task, Token};
 use crate::store::{Change, Object, State, decode_entry, decode_state, header};
 use crate::tasks::task_state::TaskState;
 use crate::testing::fixture::{Bench, service_spec};
@@ -108,4 +111,35 @@ fn old_cluster_gets_the_previous_level_and_its_nodes_keep_theirs() {
 
     let again: State = decode_state(&stored(1, &value_of(&state))).unwrap();
     assert_eq!(again, state, "a repeated migration changes nothing");
+}
+
+#[test]
+fn old_deployer_without_stacks_names_all_and_no_token_changes_its_scope() {
+    for (role, before, after) in [
+        (Role::Deployer, None, Some("*")),
+        (Role::Deployer, Some("shop"), Some("shop")),
+        (Role::Viewer, None, None),
+    ] {
+        let rights = Rights {
+            stacks: before.map(str::to_owned).into_iter().collect(),
+            ..Rights::of(role)
+        };
+        let token = Token {
+            id: TokenId::from_random(1),
+            meta: Meta::default(),
+            name: "ci".to_owned(),
+            rights: rights.clone(),
+            secret: Digest::LOWEST,
+            certificate: None,
+            expires_at: None,
+            last_used: None,
+        };
+        let entry = Value::Array(vec![value_of(&Change::Put(token.into()))]);
+        let changes = decode_entry(&stored(6, &entry)).unwrap();
+        let [Change::Put(Object::Token(token))] = &changes[..] else {
+            panic!("{changes:?}")
+        };
+        assert_eq!(token.rights.stacks.first().map(String::as_str), after);
+        assert_eq!(token.rights.scope(), rights.scope());
+    }
 }

@@ -79,6 +79,7 @@ pub(super) fn saved(
     if method.repository != *repository {
         return;
     }
+    record.keep = method.keep;
     let stamp = backup.stamp.as_ref().filter(|stamp| stamp.sequence > 0);
     record.anchor = stamp.map(|stamp| Anchor {
         snapshot: snapshot.to_owned(),

@@ -97,7 +97,7 @@ fn removal_neither_widens_a_token_nor_passes_without_effect() {
     assert!(
         last.unwrap_err()
             .to_string()
-            .contains("would get all stacks")
+            .contains("cannot lose its last stack")
     );
     let part = scene.update_token(|update| update.removed.ports = vec!["8001".parse().unwrap()]);
     assert!(
@@ -108,7 +108,46 @@ fn removal_neither_widens_a_token_nor_passes_without_effect() {
 }
 
 #[test]
-fn deployer_backs_up_only_its_own_volumes_to_granted_repositories() {
+fn star_covers_all_stacks_and_stands_alone() {
+    let mut scene = Scene::with_token();
+    let one = |stack: &str| BTreeSet::from([stack.to_owned()]);
+    let both = scene.update_token(|update| update.added_stacks = one("*"));
+    assert!(both.unwrap_err().to_string().contains("--stack-rm '*'"));
+    for (removed, added, has_blog) in [("shop", "*", true), ("*", "shop", false)] {
+        scene
+            .update_token(|it| (it.removed_stacks, it.added_stacks) = (one(removed), one(added)))
+            .unwrap();
+        let rights = &scene.world.state.tokens().next().unwrap().rights;
+        assert_eq!(rights.scope().has_stack(Some("blog")), has_blog);
+        assert!(!rights.scope().has_stack(None));
+        assert!(rights.includes(&scene.actor.rights));
+    }
+}
+
+#[test]
+fn deployer_names_a_repository_outside_of_stacks_but_cannot_mount_it() {
+    let mut scene = Scene::new();
+    scene.actor.rights.grants.secrets.clear();
+    let to = "orch.volumes.backup.to";
+    for (secret, is_allowed) in [
+        ("backups", true),
+        ("removed", true),
+        ("shop_key", false),
+        ("blog_key", false),
+        ("blog_future", false),
+    ] {
+        let refused = scene.creating(|it| drop(it.labels.insert(to.into(), secret.into())));
+        assert_eq!(refused.is_empty(), is_allowed, "{secret}: {refused}");
+    }
+    let mount = secret_mount(scene.secret("backups"));
+    assert_eq!(
+        scene.creating(|it| it.task.container.files = vec![mount]),
+        "Secrets"
+    );
+}
+
+#[test]
+fn deployer_backs_up_only_its_own_volumes_to_repositories_that_it_cannot_write() {
     let mut scene = Scene::new();
     scene
         .actor

@@ -23,7 +23,7 @@ fn create_token(world: &mut Bench, pattern: &str) -> Result<Actor, ControlError>
 fn pattern_covers_only_plain_names_after_a_hyphen() {
     let mut world = Scene::new().world;
     for pattern in [
-        "*", "-*", "shop*", "shop_*", "shop_a-*", "Shop-*", "*-shop", "shop-*-*",
+        "**", "-*", "shop*", "shop_*", "shop_a-*", "Shop-*", "*-shop", "shop-*-*",
     ] {
         assert!(create_token(&mut world, pattern).is_err(), "{pattern}");
     }

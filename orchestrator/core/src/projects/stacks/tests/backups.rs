@@ -199,7 +199,7 @@ fn time_takes_all_of_a_slow_backup_or_nothing_of_it() {
 }
 
 #[test]
-fn deployer_backs_up_with_the_grant_but_neither_restores_nor_cancels_a_restore() {
+fn deployer_backs_up_without_a_grant_but_neither_restores_nor_cancels_a_restore() {
     let mut shop = Shop::new();
     let mut specs = shop.version("v1");
     specs
@@ -211,17 +211,6 @@ fn deployer_backs_up_with_the_grant_but_neither_restores_nor_cancels_a_restore()
         stacks: [SHOP.to_owned()].into(),
         ..Rights::of(Role::Deployer)
     };
-    assert!(
-        shop.begin_backup("ci")
-            .unwrap_err()
-            .contains("--secret offsite")
-    );
-    shop.world
-        .actor
-        .rights
-        .grants
-        .secrets
-        .insert(TO.1.to_owned());
     shop.back_up("ci");
     assert!(
         shop.begin_restore("ci", false)
@@ -234,6 +223,41 @@ fn deployer_backs_up_with_the_grant_but_neither_restores_nor_cancels_a_restore()
     let stack = SHOP.to_owned();
     let refusal = shop.begin(control::stack::StackCommand::Cancel { stack, id });
     assert!(refusal.unwrap_err().contains("canceling a restore"));
+}
+
+#[test]
+fn deployer_cannot_shorten_the_retention_of_existing_backups_even_with_a_new_service() {
+    let mut shop = Shop::new();
+    let keeping = |shop: &Shop, rules: &str| {
+        let db = shop.service("db", 0);
+        with_labels(db, &[("orch.volumes.backup.keep", rules)])
+    };
+    shop.deploy(vec![keeping(&shop, "daily=7")]);
+    shop.back_up("");
+    let mut deployer = shop.world.actor.clone();
+    deployer.rights = Rights {
+        stacks: [SHOP.to_owned()].into(),
+        ..Rights::of(Role::Deployer)
+    };
+    let check = |shop: &Shop| {
+        for (rules, is_refused) in [
+            ("daily=7", false),
+            ("daily=8,last=1", false),
+            ("daily=6", true),
+            ("last=100", true),
+        ] {
+            let verdict = deployer.authorize_draft(&shop.world.bench.state, &keeping(shop, rules));
+            let refusal = verdict.err().map(|error| error.to_string());
+            let refusal = refusal.unwrap_or_default();
+            assert_eq!(refusal.contains("fewer backups"), is_refused, "{rules}");
+        }
+    };
+    check(&shop);
+    let name = keeping(&shop, "daily=7").name;
+    let bench = &mut shop.world.bench;
+    let id = bench.state.service_by_name(&name).unwrap().id.clone();
+    bench.write(|tx| control::remove_service(tx, &id)).unwrap();
+    check(&shop);
 }
 
 #[test]
