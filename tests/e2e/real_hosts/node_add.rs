@@ -66,6 +66,10 @@ fn two_servers_become_a_cluster_that_the_laptop_deploys_to() -> Result<()> {
     in_lab_with(options, &[Fault::MembershipChange], |stage| {
         servers::set_up_laptop(stage.cluster.hosts())?;
         stage.on_laptop("orchctl node add root@n1 root@n2", &["Nodes: 2"])?;
+        stage.on_laptop(
+            "echo docker: $(docker context show), orchctl: $(orchctl context show)",
+            &["docker: default, orchctl: orchd"],
+        )?;
         let deploy = format!(
             "orchctl service create -q --name web --constraint node.hostname==n2 -p 8080:80 \
                --hostname storefront --update-monitor 1s busybox:1.35 httpd -f -h /etc
@@ -182,7 +186,7 @@ fn contexts_survive(stage: &Stage) -> Result<()> {
     stage.on_laptop(
         "orchctl api enable
          orchctl -H ssh://root@n1 token create ci --role admin --context-file ci.context >/dev/null
-         docker context import ci ci.context; docker node ls; docker -c ci node ls",
+         docker context import ci ci.context; docker -c orchd node ls; docker -c ci node ls",
         &[],
     )?;
     let write = |name: &str| {

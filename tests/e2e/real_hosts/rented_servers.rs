@@ -70,7 +70,10 @@ fn server_with_a_site_grows_to_three_in_plain_text_and_is_then_encrypted() -> Re
                 "Nodes: 1",
             ],
         )?;
-        stage.on_laptop("docker node ls; orchctl why", &["Leader", "no problems"])?;
+        stage.on_laptop(
+            "docker -c orchd node ls; orchctl why",
+            &["Leader", "no problems"],
+        )?;
         firewalls_are_opened_by_hand(stage)?;
         let warned = new_server_joins_in_plain_text(stage)?;
 

@@ -10,8 +10,9 @@ The daemon is the first of these that is given:
   1. --host or --context
   2. $ORCH_HOST
   3. $ORCH_CONTEXT or $DOCKER_CONTEXT
-  4. the current context, which `orchctl context use` and docker choose
-  5. unix:///run/orchd/docker.sock, this host's
+  4. the context that `orchctl context use` or `orchctl node add` has chosen
+  5. docker's current context
+  6. unix:///run/orchd/docker.sock, this host's
 
 Addresses are unix:///SOCKET, tcp://HOST[:PORT] and ssh://[USER@]HOST[:PORT][/SOCKET].
 $DOCKER_TLS_VERIFY and $DOCKER_CERT_PATH go with tcp addresses; contexts have files of their own.

@@ -75,7 +75,7 @@ pub enum ContextCommand {
     },
     /// Print the name of the current context
     Show,
-    /// Set the current context (shared with docker)
+    /// Set the current context of orchctl; that of docker does not change
     Use {
         /// Context name; `default` is this host's daemon
         #[arg(value_name = "CONTEXT")]

@@ -20,6 +20,8 @@ use crate::flags::DockerEndpoint;
 
 /// The context that exists without a file: this host's daemon.
 pub const DEFAULT: &str = "default";
+/// The file with the name of orchctl's context. Docker drops unknown keys from `config.json`.
+const OWN_CHOICE: &str = "orchctl-context.json";
 
 /// Docker's configuration folder.
 #[derive(Debug, Clone)]
@@ -66,23 +68,31 @@ impl DockerConfig {
     }
 
     /// What `docker context use` has chosen.
-    pub fn current_context(&self) -> Result<Option<String>, Error> {
-        let config = self.read()?;
-        let name = config["currentContext"].as_str();
-        Ok(name.filter(|name| !name.is_empty()).map(str::to_owned))
+    pub fn dockers_context(&self) -> Result<Option<String>, Error> {
+        Ok(chosen_in(&self.read()?))
     }
 
-    /// Sets the current context, for docker too. Keeps docker's other settings.
-    pub fn use_context(&self, name: &str) -> Result<(), Error> {
-        let mut config = self.read()?;
-        if let Some(fields) = config.as_object_mut() {
-            fields.remove("currentContext");
-            if name != DEFAULT {
-                self.context(name)?;
-                fields.insert("currentContext".to_owned(), json!(name));
-            }
+    /// What [`Self::use_context`] has chosen. Until it has, orchctl follows docker.
+    pub fn current_context(&self) -> Result<Option<String>, Error> {
+        match self.own_context()? {
+            Some(name) => Ok(Some(name)),
+            None => self.dockers_context(),
         }
-        write_private(&self.join("config.json"), format!("{config:#}"))
+    }
+
+    fn own_context(&self) -> Result<Option<String>, Error> {
+        let own = read_json(&self.join(OWN_CHOICE))?;
+        Ok(own.as_ref().and_then(chosen_in))
+    }
+
+    /// Sets orchctl's context. Docker's stays, because a `docker compose up` or a prune that is
+    /// meant for this machine must not reach a cluster.
+    pub fn use_context(&self, name: &str) -> Result<(), Error> {
+        if name != DEFAULT {
+            self.context(name)?;
+        }
+        let choice = json!({ "currentContext": name });
+        write_private(&self.join(OWN_CHOICE), choice.to_string())
     }
 
     /// A context by name.
@@ -170,9 +180,19 @@ impl DockerConfig {
         Ok(meta)
     }
 
-    /// Removes a context and its copies of files.
+    /// Removes a context and its copies of files. A program that used it gets the default one.
     pub fn remove_context(&self, name: &str) -> Result<(), Error> {
         self.context(name)?;
+        if self.own_context()?.as_deref() == Some(name) {
+            self.use_context(DEFAULT)?;
+        }
+        let mut config = self.read()?;
+        if chosen_in(&config).as_deref() == Some(name)
+            && let Some(fields) = config.as_object_mut()
+        {
+            fields.remove("currentContext");
+            write_private(&self.join("config.json"), format!("{config:#}"))?;
+        }
         self.places(name).iter().try_for_each(|path| remove(path))
     }
 
@@ -182,6 +202,11 @@ impl DockerConfig {
         let id: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
         ["meta", "tls"].map(|part| self.join("contexts").join(part).join(&id))
     }
+}
+
+fn chosen_in(settings: &Value) -> Option<String> {
+    let name = settings["currentContext"].as_str();
+    name.filter(|name| !name.is_empty()).map(str::to_owned)
 }
 
 fn remove(folder: &Path) -> Result<(), Error> {
@@ -309,15 +334,29 @@ mod tests {
         let copy = made.tls.clone().unwrap().join("ca.pem");
         assert_eq!(fs::read_to_string(copy).unwrap(), "certificate");
         assert_eq!(config.contexts().unwrap(), [made]);
+        assert_eq!(config.current_context().unwrap().as_deref(), Some("old"));
         config.use_context("prod").unwrap();
         assert_eq!(config.current_context().unwrap().as_deref(), Some("prod"));
-        assert_eq!(config.read().unwrap()["auths"]["r"]["auth"], "x");
         let error = config.use_context("prdo").unwrap_err().to_string();
         assert!(error.contains("did you mean \"prod\""), "{error}");
-        config.use_context(DEFAULT).unwrap();
-        assert_eq!(config.current_context().unwrap(), None);
         config.remove_context("prod").unwrap();
         assert!(config.contexts().unwrap().is_empty());
+        // Docker's context may be another cluster.
+        assert_eq!(config.current_context().unwrap().as_deref(), Some(DEFAULT));
+        let settings = fs::read_to_string(config.join("config.json")).unwrap();
+        assert_eq!(settings, kept);
+    }
+
+    #[test]
+    fn docker_keeps_its_other_settings_when_its_context_is_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = DockerConfig(folder.path().to_owned());
+        let settings = r#"{"auths": {}, "currentContext": "prod"}"#;
+        fs::write(config.join("config.json"), settings).unwrap();
+        let package = Package::of_managers(&["ssh://n1".to_owned()]);
+        config.put("prod", package).unwrap();
+        config.remove_context("prod").unwrap();
+        assert_eq!(config.read().unwrap(), json!({ "auths": {} }));
     }
 
     #[test]

@@ -226,6 +226,11 @@ mod tests {
         let error = host("--context prdo", &[]).unwrap_err().to_string();
         assert!(error.contains("prdo (did you mean \"prod\"?)"), "{error}");
         assert_eq!(choose("", &[]).unwrap(), Endpoint::default());
+
+        let own = DockerConfig::locate(&|_| Some(config.1.to_owned()));
+        own.use_context(context::DEFAULT).unwrap();
+        assert_eq!(host("", &[]).unwrap(), Host::default().to_string());
+        assert_eq!(host("", &[docker]).unwrap(), "tcp://prod:2376");
     }
 
     #[test]

@@ -79,22 +79,20 @@ pub async fn run(flags: &ConnectionFlags, command: ContextCommand) -> Result<()>
             output::line(&name)?;
         }
         ContextCommand::Rm { force, names } => {
-            let kept = (!force).then_some(current.as_str());
-            return each(&names, async |name| remove(&config, name, kept)).await;
+            let in_use = [Some(current), config.dockers_context()?];
+            let kept = Vec::from_iter(in_use.into_iter().flatten().filter(|_| !force));
+            return each(&names, async |name| remove(&config, name, &kept)).await;
         }
     }
     Ok(())
 }
 
-/// Removes a context unless it is the one to keep, and returns its name.
-fn remove(config: &DockerConfig, name: &str, kept: Option<&str>) -> Result<String> {
-    if kept == Some(name) {
+/// Removes a context unless it is one to keep, and returns its name.
+fn remove(config: &DockerConfig, name: &str, kept: &[String]) -> Result<String> {
+    if kept.iter().any(|kept| kept == name) {
         bail!("context \"{name}\" is in use, set -f flag to force remove");
     }
     config.remove_context(name)?;
-    if config.current_context()?.as_deref() == Some(name) {
-        config.use_context(DEFAULT_CONTEXT)?;
-    }
     Ok(name.to_owned())
 }
 

@@ -18,7 +18,7 @@ export HOME=$PWD
 rm /run/docker.sock
 orchctl context create colima --docker "host=$ENGINE_HOST"
 orchctl context create prod --docker host=ssh://root@n1
-orchctl context use prod
+docker context use prod
 yours="your engine at $ENGINE_HOST"
 managers="the manager's engine at ssh://root@n1"
 

@@ -1,7 +1,7 @@
 //! Finds the Docker Engines from which a command takes images.
 //!
-//! Docker's own settings come first. But they often name the cluster, because orchctl shares
-//! Docker's contexts, so the search continues with the engines that this machine may have.
+//! Docker's own settings come first. But they may name the cluster, so the search continues with
+//! the engines that this machine may have.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -135,7 +135,7 @@ fn selected(env: &impl Fn(&str) -> Option<String>) -> Result<Option<Endpoint>, E
     }
     let context = match env("DOCKER_CONTEXT") {
         Some(name) => Some(name),
-        None => DockerConfig::locate(env).current_context()?,
+        None => DockerConfig::locate(env).dockers_context()?,
     };
     let context = context.filter(|name| name != DEFAULT_CONTEXT);
     let endpoint = context.map(|name| resolve(&name, env)).transpose()?;
@@ -204,7 +204,9 @@ mod tests {
             };
             config.put(name, Package::new(&endpoint).unwrap()).unwrap();
         }
-        config.use_context("colima").unwrap();
+        let settings = r#"{"currentContext": "colima"}"#;
+        std::fs::write(config.join("config.json"), settings).unwrap();
+        config.use_context("prod").unwrap();
         for (variable, value, expected) in [
             ("ORCH_CONTEXT", "prod", Some("unix:///colima")),
             (

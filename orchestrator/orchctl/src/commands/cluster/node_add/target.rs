@@ -24,7 +24,7 @@ pub struct Target {
     pub client: Option<Client>,
     /// The context to write. `None` if the user reaches the cluster in a way of their own.
     pub context: Option<String>,
-    /// Whether that context becomes the current one.
+    /// Whether that context becomes orchctl's current one.
     pub switches: bool,
     /// The managers that the context knows.
     known: Vec<String>,
@@ -129,7 +129,7 @@ impl Target {
             config.use_context(name)?;
             let chosen = Choice::of(&ConnectionFlags::default(), &environment, &config)?;
             output::line(&format!(
-                "The current context of orchctl and docker is now \"{name}\"."
+                "The current context of orchctl is now \"{name}\". With docker, pass `-c {name}`."
             ))?;
             if chosen != Choice::Context(name.clone()) {
                 output::diagnostic(
