@@ -81,7 +81,7 @@ pub struct NodeAdd {
     /// a new one: orchd]
     #[arg(long, value_name = "CONTEXT")]
     pub name: Option<String>,
-    /// Open the ports of the cluster and its API in ufw or firewalld, where one is active
+    /// Open the ports of the cluster and its API in ufw, firewalld or /etc/iptables
     #[arg(long)]
     pub open_firewall: bool,
     /// Debian package of orchd, once for each architecture [default: that of orchctl's version in

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use orch_api_types::release::Release;
 use orch_common::address::is_public;
 
-use super::firewall::Firewall;
+use super::firewall::{Firewall, MANAGER_PORT};
 
 /// The first three numbers of a version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,7 +102,7 @@ pub struct Host {
     pub own_addresses: Vec<IpAddr>,
     /// The public address at which ssh has reached it.
     pub public_address: Option<IpAddr>,
-    /// Its firewall, if ufw or firewalld is active.
+    /// Its firewall, if it has one that closes ports by default.
     pub firewall: Option<Firewall>,
     /// `None` without apt or systemd.
     pub architecture: Option<String>,
@@ -110,6 +110,8 @@ pub struct Host {
     pub kernel: Version,
     /// The version of orchd, if it is completely installed.
     pub installed: Option<Version>,
+    /// The version of Docker Engine that it has, or that apt offers.
+    pub engine: Option<Version>,
     /// The programs that a node needs and it lacks.
     pub missing: Vec<String>,
     /// Its cluster.
@@ -119,9 +121,9 @@ pub struct Host {
 }
 
 impl Host {
-    /// Reads the `KEY=VALUE` lines of the survey. Other lines come from the user's shell profile.
+    /// Reads the survey.
     pub fn parse(login: &str, survey: &str) -> Self {
-        let values = BTreeMap::from_iter(survey.lines().filter_map(|line| line.split_once('=')));
+        let values = fields(survey);
         let value = |key| values.get(key).copied().unwrap_or_default();
         Self {
             login: login.to_owned(),
@@ -134,15 +136,13 @@ impl Host {
                 .split_whitespace()
                 .map(str::to_owned)
                 .collect(),
-            own_addresses: value("addresses")
-                .split_whitespace()
-                .filter_map(|word| word.parse().ok())
-                .collect(),
+            own_addresses: addresses(value("addresses")),
             public_address: None,
             firewall: None,
             architecture: values.get("architecture").map(|name| (*name).to_owned()),
             kernel: Version::parse(value("kernel")).unwrap_or_default(),
             installed: Version::parse(value("orchd")),
+            engine: Version::parse(value("engine")),
             missing: value("missing")
                 .split_whitespace()
                 .map(str::to_owned)
@@ -172,6 +172,46 @@ impl Host {
             source
         }
     }
+}
+
+/// How ssh has reached a private address of a host.
+#[derive(Debug, Clone)]
+pub struct Arrival {
+    /// Where the connection comes from.
+    client: Option<IpAddr>,
+    /// All addresses of that interface.
+    addresses: Vec<IpAddr>,
+}
+
+impl Arrival {
+    /// Reads the host's answer.
+    pub fn parse(text: &str) -> Self {
+        let values = fields(text);
+        let value = |key| values.get(key).copied().unwrap_or_default();
+        Self {
+            client: value("client").parse().ok(),
+            addresses: addresses(value("addresses")),
+        }
+    }
+
+    /// The interface's public address, if the private one is an anchor: the provider forwards a
+    /// reserved IP to it, and no other host reaches it (DigitalOcean, "How to Get Information on
+    /// Droplet Anchor IPs"). A client with a private address proves that there is a real network.
+    pub fn beside_anchor(&self) -> Option<IpAddr> {
+        let mut own = self.addresses.iter().copied();
+        let public = own.find(|address| address.is_ipv4() && is_public(*address));
+        public.filter(|_| self.client.is_some_and(is_public))
+    }
+}
+
+/// The `KEY=VALUE` lines of a host's answer. Other lines come from the user's shell profile.
+fn fields(text: &str) -> BTreeMap<&str, &str> {
+    BTreeMap::from_iter(text.lines().filter_map(|line| line.split_once('=')))
+}
+
+fn addresses(words: &str) -> Vec<IpAddr> {
+    let words = words.split_whitespace();
+    words.filter_map(|word| word.parse().ok()).collect()
 }
 
 fn unsupported(finding: &str) -> Option<&'static str> {
@@ -206,6 +246,8 @@ pub struct Member {
     pub role: Role,
     /// Whether it is ready and, as a manager, reachable.
     pub is_up: bool,
+    /// The managers' reason why it is not ready.
+    pub fault: Option<String>,
     /// The orchd that it runs.
     pub version: Version,
     /// Where it listens as a manager.
@@ -214,6 +256,19 @@ pub struct Member {
     pub address: Option<IpAddr>,
     /// The address that is recorded for API clients.
     pub public_address: Option<IpAddr>,
+}
+
+impl Member {
+    /// What to tell the user if it does not come up. A node that is ready has its session, and
+    /// lacks only its part as a manager.
+    pub fn why_not_up(&self) -> String {
+        match &self.fault {
+            Some(fault) => format!("{fault}: run `orchctl doctor` there"),
+            None => format!(
+                "check that TCP port {MANAGER_PORT} is open on all managers, including new ones"
+            ),
+        }
+    }
 }
 
 /// The cluster to add to. It has no nodes if it does not exist yet.

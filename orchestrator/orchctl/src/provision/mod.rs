@@ -13,11 +13,13 @@ use std::net::IpAddr;
 use orch_common::address::is_public;
 
 pub use encryption::{Encryption, encrypting_commands};
-pub use facts::{Cluster, Deb, Host, Member, Membership, Role, Version};
+pub use facts::{Arrival, Cluster, Deb, Host, Member, Membership, Role, Version};
 pub use firewall::{Firewall, MANAGER_PORT};
 pub use upgrade::{Pace, can_back_up, quorum_obstacle, unfinished_upgrade};
 
 const OLDEST_KERNEL: Version = Version(6, 1, 0);
+/// The major version of the newest Docker Engine in the lab.
+const NEWEST_ENGINE: u32 = 28;
 /// A new cluster with fewer nodes gets one manager, because two survive no failure either.
 const MANAGERS: usize = 3;
 
@@ -123,6 +125,7 @@ pub fn plan(
     if hosts.iter().any(|host| host.membership == Membership::Free) {
         refusals.extend(upgrade::join_obstacle(cluster, &upgraded, request.orchctl));
     }
+    refusals.extend(closed_firewalls(hosts, cluster, request));
     if let Encryption::Refuse(reason) = encryption {
         refusals.push(reason);
     }
@@ -139,6 +142,17 @@ pub fn plan(
     }
     steps.sort_by_key(|(_, action)| !matches!(action, Action::OpenFirewall(_)));
     Ok(steps)
+}
+
+/// The firewalls that `--open-firewall` could open only until the next boot.
+fn closed_firewalls(hosts: &[Host], cluster: &Cluster, request: &Request) -> Vec<String> {
+    let refuse = |host: &Host| {
+        let firewall = host.firewall.as_ref()?;
+        let advice = firewall.advice(cluster.data_path_port);
+        (request.open_firewall && !firewall.keeps_rules())
+            .then(|| format!("{} {advice}", host.hostname))
+    };
+    hosts.iter().filter_map(refuse).collect()
 }
 
 /// What lets other nodes and clients reach a host.
@@ -384,7 +398,20 @@ pub fn notes(host: &Host, cluster: &Cluster, request: &Request) -> Vec<String> {
             host.projects.join(", ")
         ));
     }
+    let engine = host.engine.filter(|_| host.membership == Membership::Free);
+    notes.extend(engine.and_then(|engine| engine_note(&host.login, engine)));
     notes
+}
+
+/// A note for an engine that is newer than the tested ones, such as that of Ubuntu 24.04.
+pub fn engine_note(login: &str, engine: Version) -> Option<String> {
+    (engine.0 > NEWEST_ENGINE).then(|| {
+        format!(
+            "{login}: orchd is untested with Docker Engine {engine}. The guide's page \"Host and \
+             network requirements\" lists the known issues. To avoid them, install Engine \
+             {NEWEST_ENGINE} there"
+        )
+    })
 }
 
 /// What is left to the user after an existing cluster has grown.

@@ -36,9 +36,7 @@ fn survey(scene: &str) -> (Vec<Host>, Cluster) {
         host.own_addresses
             .extend((!words.contains("mistyped")).then_some(own));
         host.public_address = (words.contains("public") || words.contains("nat")).then_some(public);
-        host.firewall = words
-            .contains("ufw")
-            .then(|| Firewall::Ufw("eth0".to_owned()));
+        host.firewall = words.split(' ').find_map(firewall);
         if let Some((_, role)) = role {
             let minors = [("old", 9), ("ancient", 5), ("future", 11)];
             let minor = minors.into_iter().find(|(word, _)| words.contains(word));
@@ -49,6 +47,7 @@ fn survey(scene: &str) -> (Vec<Host>, Cluster) {
                 hostname: name.clone(),
                 role,
                 is_up: !words.contains("down"),
+                fault: words.contains("unfit").then(|| "no tunnel".to_owned()),
                 version,
                 listener: None,
                 address: host.address,
@@ -63,6 +62,16 @@ fn survey(scene: &str) -> (Vec<Host>, Cluster) {
         hosts.extend((!words.contains("unnamed")).then_some(host));
     }
     (hosts, cluster)
+}
+
+fn firewall(word: &str) -> Option<Firewall> {
+    Firewall::parse(match word {
+        "ufw" => "ufw eth0",
+        "oracle" => "iptables ens3 /etc/iptables/rules.v4",
+        "ip6tables" => "ip6tables eth0 ",
+        "nftables" => "nftables eth0 inet filter input",
+        _ => return None,
+    })
 }
 
 fn request(flags: &str) -> Request {
@@ -136,6 +145,8 @@ fn plan_has_what_is_left_to_do() {
         ("leader, worker,,", "agreed", "deb3 join3 deb4 join4 promote2 promote3"),
         ("ufw ungrouped=me", "", "deb1 init1 group1"),
         (", ufw", "--open-firewall", "open2 deb1 init1 deb2 join2"),
+        ("oracle", "--open-firewall", "open1 deb1 init1"),
+        ("nftables", "", "deb1 init1"),
         ("public", "terminal", "deb1 encrypt1"),
         ("public", "", "deb1 init1"),
         ("leader nat recorded, nat", "", "deb2 join2 record2"),
@@ -163,6 +174,8 @@ fn unsuitable_hosts_are_all_refused_before_any_step() {
         ("mistyped", "", "10.0.0.1 is neither its own address"),
         ("leader plain, public", "terminal", "network update --encrypted back &&"),
         ("offline", "", "--advertise-addr"),
+        ("ufw, nftables", "--open-firewall", "n2 has nftables with rules of your own: run `nft"),
+        ("ip6tables", "--open-firewall", "ip6tables -I $rule; done` there as root, add the same"),
         ("leader, follower locked", "--upgrade", "n2: it is a locked manager"),
         ("leader old, follower down unnamed", "--upgrade", "manager n2 is unreachable"),
         ("leader old, follower, follower down unnamed", "--upgrade", "quorum while n1 restarts"),
@@ -216,6 +229,40 @@ fn host_behind_nat_advertises_its_public_address_only_to_a_public_manager() {
     let towards = |manager: [u8; 4]| Some(host.address_for(host.own_addresses[0], manager.into()));
     assert_eq!(towards([10, 0, 0, 9]), host.address);
     assert_eq!(towards([198, 51, 100, 9]), host.public_address);
+}
+
+#[test]
+fn public_address_of_the_interface_replaces_an_anchor_address() {
+    for (client, addresses, expected) in [
+        ("192.0.2.9", "10.19.0.5 203.0.113.5", "203.0.113.5"),
+        // One-to-one NAT, and a bastion in a private network on the public interface.
+        ("192.0.2.9", "172.31.0.3 2001:db8::3", ""),
+        ("192.168.128.9", "203.0.113.5 192.168.128.5", ""),
+    ] {
+        let arrival = Arrival::parse(&format!("Welcome!\nclient={client}\naddresses={addresses}"));
+        let expected = expected.parse::<IpAddr>().ok();
+        assert_eq!(arrival.beside_anchor(), expected, "{addresses}");
+    }
+}
+
+#[test]
+fn managers_port_is_not_blamed_for_a_node_with_a_known_fault() {
+    let why = |scene| survey(scene).1.nodes[0].why_not_up();
+    assert!(why("worker down unfit").starts_with("no tunnel"));
+    assert!(why("follower down").contains("TCP port 2377"));
+}
+
+#[test]
+fn new_node_with_an_untested_engine_gets_a_note() {
+    let about = |scene| {
+        let (hosts, cluster) = survey(scene);
+        notes(&hosts[0], &cluster, &request("")).concat()
+    };
+    let ubuntu = about("engine=29.1.3-0ubuntu3~24.04.2");
+    assert!(ubuntu.contains("Docker Engine 29.1.3."), "{ubuntu}");
+    for scene in ["engine=28.5.2", "engine=(none)", "leader engine=29.1.3"] {
+        assert_eq!(about(scene), "", "{scene}");
+    }
 }
 
 #[test]

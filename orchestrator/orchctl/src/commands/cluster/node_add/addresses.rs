@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use futures_util::future::try_join_all;
 use orch_common::address::is_public;
 
@@ -24,7 +24,10 @@ pub async fn choose(
             continue;
         }
         let address = match (server.address(interface, manager).await?, manager) {
-            _ if index == 0 && literal.is_some() => literal,
+            _ if index == 0 && literal.is_some() => {
+                refuse_reserved_address(server, &hosts[0], literal).await?;
+                literal
+            }
             (Some(own), Some(manager)) if interface.is_none() => {
                 Some(hosts[index].address_for(own, manager))
             }
@@ -39,15 +42,39 @@ pub async fn choose(
     Ok(())
 }
 
+/// The daemon takes a foreign address for that of a NAT only if the host sends from a private one.
+/// It would say so only after the installation.
+async fn refuse_reserved_address(
+    server: &Server,
+    host: &Host,
+    typed: Option<IpAddr>,
+) -> Result<()> {
+    if let Some(reserved) = host.nat_address()
+        && typed == Some(reserved)
+        && let Some(own) = server.address(None, typed).await?
+        && is_public(own)
+    {
+        bail!(
+            "{}: {reserved} is only forwarded to this host, which sends from {own}: pass \
+             --advertise-addr {own}\nNothing was changed.",
+            host.login
+        );
+    }
+    Ok(())
+}
+
 /// A first host behind NAT keeps its `own` address if all others reach that, so that the traffic of
 /// one cloud network stays in it.
 async fn of_founder(servers: &[Server], hosts: &[Host], own: IpAddr) -> Result<IpAddr> {
-    let Some(public) = hosts[0].nat_address() else {
-        return Ok(own);
-    };
     if is_public(own) {
         return Ok(own);
     }
+    if let Some(public) = servers[0].arrival(own).await?.beside_anchor() {
+        return Ok(public);
+    }
+    let Some(public) = hosts[0].nat_address() else {
+        return Ok(own);
+    };
     if hosts[1..]
         .iter()
         .any(|host| host.own_addresses.contains(&own))

@@ -79,7 +79,7 @@ fn unreachable(host: &Host, manager: SocketAddr, hosts: &[Host], cluster: &Clust
         let name = &node.hostname;
         if hosts.iter().all(|host| host.hostname != *name) {
             lines.push(format!(
-                "If {name} has ufw or firewalld, list it too, and pass --open-firewall."
+                "If {name} has a firewall, list it too, and pass --open-firewall."
             ));
         }
         if host.public_address.is_some() && !is_public(address) {

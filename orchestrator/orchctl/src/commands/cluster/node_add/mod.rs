@@ -213,13 +213,8 @@ impl Survey {
             return vec!["Check the firewalls of the provider and of unlisted nodes.".to_owned()];
         }
         let advise = |host: &Host| {
-            let firewall = host.firewall.as_ref()?;
-            Some(format!(
-                "{} has {}: pass --open-firewall, or run `{}` there as root",
-                host.hostname,
-                firewall.name(),
-                firewall.node_rules(self.cluster.data_path_port)
-            ))
+            let advice = host.firewall.as_ref()?.advice(self.cluster.data_path_port);
+            Some(format!("{} {advice}", host.hostname))
         };
         self.hosts.iter().filter_map(advise).collect()
     }

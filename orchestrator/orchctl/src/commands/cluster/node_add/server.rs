@@ -12,7 +12,7 @@ use orch_common::address::is_public;
 use crate::client::{self, Client, Endpoint, Prompts, Ssh};
 use crate::model::Info;
 use crate::output;
-use crate::provision::{Deb, Firewall, Host, Membership};
+use crate::provision::{Arrival, Deb, Firewall, Host, Membership, Version, engine_note};
 
 const SCRIPT: &str = include_str!("server.sh");
 /// How much of a failed command's output is shown.
@@ -209,6 +209,12 @@ impl Server {
         Ok(addresses.find(|address| !address.is_loopback()))
     }
 
+    /// How ssh has reached the interface that has this address.
+    pub async fn arrival(&self, own: IpAddr) -> Result<Arrival> {
+        let found = self.run(&["arrival", &own.to_string()]).await?;
+        Ok(Arrival::parse(&found))
+    }
+
     /// Connects from this host to another.
     pub async fn connect(&self, to: SocketAddr) -> Result<Port> {
         let call = ["connect", &to.ip().to_string(), &to.port().to_string()];
@@ -222,6 +228,12 @@ impl Server {
     /// Installs the engine, rsync and restic, as far as they are missing.
     pub async fn prepare(&self) -> Result<()> {
         let findings = self.run_as_root(&["prepare"], None).await?;
+        // A new server's package lists are old, so the survey may have seen another version.
+        let mut lines = findings.lines();
+        let engine = lines.find_map(|line| Version::parse(line.strip_prefix("engine=")?));
+        if let Some(note) = engine.and_then(|engine| engine_note(&self.login, engine)) {
+            output::warn_once(&note);
+        }
         if findings.lines().any(|line| line == "no-rotation") {
             output::warn_once(&format!(
                 "{} already had an /etc/docker/daemon.json, so container logs are not rotated: \

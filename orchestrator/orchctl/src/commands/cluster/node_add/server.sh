@@ -6,6 +6,16 @@ export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
 has() { command -v "$1" >/dev/null; }
 engine() { timeout 20 docker -H unix:///var/run/docker.sock "$@" 2>/dev/null; }
 bare_addresses() { ip -oneline address show "$@" | awk '{ sub("/.*", "", $4); print $4 }'; }
+device_of() { ip -oneline address show to "$1" | awk '{ print $2; exit }'; }
+
+# Prints the version of the engine, or else of the one that apt would install.
+engine_version() {
+    if has dockerd; then
+        dockerd --version | cut -d ' ' -f 3
+    elif has apt-cache; then
+        apt-cache policy docker.io | awk '$1 == "Candidate:" { print $2 }'
+    fi
+}
 
 survey() {
     echo "uid=$(id -u)"
@@ -30,6 +40,7 @@ survey() {
         has $program || missing="$missing $program"
     done
     echo "missing=$missing"
+    echo "engine=$(engine_version)"
     if [ -e /var/lib/orchd/membership.json ]; then echo member=yes; fi
     echo "swarm=$(engine info -f '{{.Swarm.LocalNodeState}}')"
     echo "addresses=$(bare_addresses | xargs)"
@@ -53,7 +64,7 @@ unsupported() {
 # Prints the active firewall, and the interface or zone of the address $1. Behind NAT, that is the
 # interface that leads to it.
 firewall() {
-    device=$(ip -oneline address show to "$1" | awk '{ print $2; exit }')
+    device=$(device_of "$1")
     device=${device:-$(ip -oneline route get "$1" | sed -n 's/.* dev \([^ ]*\).*/\1/p')}
     if has ufw && grep -qsix ENABLED=yes /etc/ufw/ufw.conf; then
         echo "ufw $device"
@@ -61,7 +72,38 @@ firewall() {
         zone=$(firewall-cmd --get-zone-of-interface="$device") ||
             zone=$(firewall-cmd --get-default-zone)
         echo "firewalld $zone"
+    else
+        case $1 in *:*) plain_rules ip6 v6 "$device" ;; *) plain_rules ip v4 "$device" ;; esac
     fi
+}
+
+# Prints the firewall of the family $1 on the interface $3, if its rules close all ports that they
+# do not name. Bans and rules for single ports do not count.
+plain_rules() {
+    chains=$(closed_chains "$1" | xargs)
+    closes="^-P INPUT DROP|^-A INPUT (-i $3 )?(-m comment .*)?-j (DROP|REJECT)"
+    file=/etc/iptables/rules.$2
+    if [ -n "$chains" ]; then
+        echo "nftables $3 $chains"
+    elif "$1tables" -w 5 -S INPUT 2>/dev/null | grep -Eq "$closes"; then
+        grep -qs '^\*filter' "$file" || file=
+        echo "$1tables $3 $file"
+    fi
+}
+
+# Prints such input chains of nftables for the family $1, without the one that iptables writes.
+closed_chains() {
+    closes='policy drop;|^[[:space:]]*(counter |log .*)?(drop|reject)( |$)'
+    nft list chains 2>/dev/null | awk -v wanted="$1" '
+        $1 == "table" { family = $2; table = $3 }
+        $1 == "chain" { chain = $2 }
+        /type filter hook input/ && (family == "inet" || family == wanted && chain != "INPUT") {
+            print family, table, chain
+        }' | while read -r family table chain; do
+        if nft --stateless list chain "$family" "$table" "$chain" | grep -Eq "$closes"; then
+            echo "$family $table $chain"
+        fi
+    done
 }
 
 ssh_port() { echo "${SSH_CONNECTION:-}" | cut -d ' ' -f 4; }
@@ -81,6 +123,12 @@ addresses() {
         case $arrival in "" | 127.* | *:*) source_towards 192.0.2.1 ;; esac
         echo "$arrival"
     fi
+}
+
+# Prints where ssh comes from, and all addresses of the interface that has the address $1.
+arrival() {
+    echo "client=$(echo "${SSH_CONNECTION:-}" | cut -d ' ' -f 1)"
+    echo "addresses=$(bare_addresses dev "$(device_of "$1")" scope global | xargs)"
 }
 
 # Tries the TCP port $2 at $1.
@@ -122,6 +170,7 @@ prepare() {
     if ! has dockerd; then
         rotate_logs
         apt_get install --install-recommends docker.io
+        echo "engine=$(engine_version)"
     fi
     has docker || apt_get install docker-cli
     has rsync || apt_get install rsync

@@ -152,7 +152,7 @@ pub async fn wait_until_up(
         );
         ensure!(
             node.is_up && own.control_available == (node.role != Role::Worker),
-            "check that TCP port {MANAGER_PORT} is open on all managers, including new ones"
+            node.why_not_up()
         );
         Ok(Some(own.node_id))
     };

@@ -214,6 +214,8 @@ pub async fn read(client: &Client) -> Result<Cluster> {
             role,
             is_up: node.status.state == "ready"
                 && (role == Role::Worker || manager.reachability == "reachable"),
+            fault: (node.status.state != "ready" && !node.status.message.is_empty())
+                .then_some(node.status.message),
             version: known
                 .and_then(|known| Version::parse(&known.version))
                 .unwrap_or_default(),
