@@ -1,6 +1,8 @@
 //! `orchctl node add` takes rented servers as they come, and the commands that it suggests work.
 
 use anyhow::{Context as _, Result, ensure};
+use orch_lab::lab::environment::{Firewall, IPTABLES_FILE};
+use orch_lab::lab::wiring::clouds::reserved_address;
 use orch_lab::lab::{Nat, Options, PRIVATE_ADDRESS, servers};
 use orch_lab::story::stage::Stage;
 
@@ -226,4 +228,57 @@ fn new_clusters_use_public_addresses(stage: &Stage) -> Result<()> {
     stage
         .on_laptop("orchctl network ls", &["ENCRYPTED"])
         .map(drop)
+}
+
+#[test]
+fn servers_at_reserved_ips_advertise_their_own_public_addresses() -> Result<()> {
+    let mut options = Options::rented(2);
+    options.environment.anchor = true;
+    in_lab_with(options, FAULTS, |stage| {
+        servers::set_up_laptop(stage.cluster.hosts())?;
+        let (n1, n2) = (stage.host(1)?.address(), stage.host(2)?.address());
+        let add = "orchctl node add --encrypt-networks --open-firewall ubuntu@n1";
+        let created = format!("create the cluster at {n1}, with");
+        stage.on_laptop(&format!("{add} --dry-run"), &[&created])?;
+        stage.on_laptop(
+            &format!("! {add} --advertise-addr {}", reserved_address(1)),
+            &[&format!("pass --advertise-addr {n1}")],
+        )?;
+        let wanted: [&str; 3] = [&created, &format!("join as {n2}"), "Nodes: 2"];
+        stage
+            .on_laptop(&format!("{add} ubuntu@n2"), &wanted)
+            .map(drop)
+    })
+}
+
+#[test]
+fn plain_iptables_rules_are_opened_for_good() -> Result<()> {
+    const OWN_CHAIN: &str = "nft 'add table inet own
+        add chain inet own guard { type filter hook input priority 0; }
+        add rule inet own guard ct state established accept
+        add rule inet own guard tcp dport 22 accept
+        add rule inet own guard reject'";
+    let mut options = Options::rented(2);
+    options.environment.firewall = Some(Firewall::Iptables);
+    in_lab_with(options, FAULTS, |stage| {
+        servers::set_up_laptop(stage.cluster.hosts())?;
+        let add = "orchctl node add --encrypt-networks ubuntu@n1 ubuntu@n2";
+        let open = format!("{add} --open-firewall");
+        let unchanged = "Nothing was changed";
+        stage.on_laptop(&format!("! {add}"), &["n1 has iptables", unchanged])?;
+        as_root(stage, 2, OWN_CHAIN)?;
+        stage.on_laptop(&format!("! {open}"), &["rule inet own guard", unchanged])?;
+        as_root(stage, 2, "nft delete table inet own")?;
+
+        stage.on_laptop(&open, &["Nodes: 2"])?;
+        // As a boot would, this leaves only the stored rules.
+        let reload = format!(
+            "iptables -F INPUT; iptables-restore --noflush {IPTABLES_FILE}
+             test $(iptables -S INPUT | grep -Ec 'dport (2377|4789|2374) ') = 4"
+        );
+        as_root(stage, 1, &reload)?;
+        let printed = stage.on_laptop("orchctl api enable", &[])?;
+        ensure!(!printed.contains("cannot reach"), "{printed}");
+        Ok(())
+    })
 }

@@ -1,5 +1,8 @@
 //! Special surroundings that a lab can have: a second uplink, a VPN, a firewall, a resolver on each
-//! host, containers outside of the cluster, public addresses, NAT and delays.
+//! host, containers outside of the cluster, public addresses, NAT, delays, a VPC and anchor
+//! addresses.
+
+use std::fs;
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -12,7 +15,7 @@ use super::layout::{INTERNET, Kind, SWITCH, switch_address};
 use super::rented;
 use super::wiring::links::{self, SECOND_UPLINK};
 use super::wiring::nat::{self, Nat};
-use super::wiring::{delay, vpn};
+use super::wiring::{clouds, delay, vpn};
 
 /// Hosts up to this number can have NAT or a delay.
 pub const MAX_UPLINKS: usize = 8;
@@ -49,6 +52,12 @@ pub struct Environment {
     /// coreutils, and a firewall that allows only ssh
     #[arg(long)]
     pub rented: bool,
+    /// Put the hosts into 10.0.101.0/24 of a VPC, whose other subnets are behind the default route
+    #[arg(long)]
+    pub vpc: bool,
+    /// Give each host a public address, and a private one to which its reserved IP is forwarded
+    #[arg(long)]
+    pub anchor: bool,
     /// How the first hosts are connected.
     #[arg(skip)]
     pub uplinks: [Uplink; MAX_UPLINKS],
@@ -70,6 +79,8 @@ pub enum Firewall {
     Ufw,
     /// The firewall of Fedora and Red Hat
     Firewalld,
+    /// Plain rules in /etc/iptables/rules.v4, as in Oracle Cloud's images
+    Iptables,
 }
 
 /// The resolver on a host.
@@ -86,10 +97,13 @@ pub const OTHER_CONTAINER: &str = "bystander";
 /// A DNS name that the resolver of the hosts' network knows, and the address of that name.
 pub const OUTSIDE_NAME: (&str, &str) = ("www.example.com", "203.0.113.80");
 
+/// The file from which a host with [`Firewall::Iptables`] loads its rules at boot.
+pub const IPTABLES_FILE: &str = "/etc/iptables/rules.v4";
+
 impl Environment {
     /// Whether the hosts' network has public addresses.
     pub fn is_public(self) -> bool {
-        self.public || self.rented
+        self.public || self.rented || self.anchor
     }
 
     /// How the host with this number is connected.
@@ -109,7 +123,17 @@ impl Environment {
         let has_nat = self.uplinks.iter().any(|uplink| uplink.nat.is_some());
         ensure!(
             !(self.second_uplink && (has_nat || self.is_public())),
-            "--second-uplink needs a private network; leave out --nat, --public and --rented"
+            "--second-uplink needs a private network; leave out --nat, --public, --rented and \
+             --anchor"
+        );
+        ensure!(
+            !(self.vpc && (has_nat || self.is_public() || self.second_uplink)),
+            "--vpc is a private network with the default route; leave out --nat, --public, \
+             --rented, --anchor and --second-uplink"
+        );
+        ensure!(
+            !(self.anchor && has_nat),
+            "--anchor needs the public address on the host's interface; leave out --nat"
         );
         Ok(())
     }
@@ -124,6 +148,12 @@ impl Environment {
         if self.second_uplink {
             links::create_internet(mtu)?;
         }
+        if self.vpc {
+            clouds::create_vpc()?;
+        }
+        if self.anchor {
+            (1..=nodes).try_for_each(clouds::forward_reserved_address)?;
+        }
         if self.vpn {
             vpn::create(nodes)?;
         }
@@ -134,9 +164,10 @@ impl Environment {
     }
 
     /// Whether thin hosts can have these surroundings. Thin hosts cannot run a VPN, a firewall or a
-    /// resolver.
+    /// resolver, and get no anchor address.
     pub fn suits_thin_hosts(self) -> bool {
-        !self.vpn && !self.rented && self.firewall.is_none() && self.resolver.is_none()
+        let needs_systemd = self.vpn || self.rented || self.anchor;
+        !needs_systemd && self.firewall.is_none() && self.resolver.is_none()
     }
 
     /// Connects a host to the lab's networks. A thin host also gets its addresses here. Full hosts
@@ -221,6 +252,7 @@ impl Environment {
                 // The engine must be restarted, because it looks for firewalld only when it starts.
                 run(host, "systemctl restart docker")?;
             }
+            Some(Firewall::Iptables) => load_plain_rules(host, ports)?,
         }
         Ok(())
     }
@@ -237,6 +269,34 @@ impl Environment {
         }
         Ok(())
     }
+}
+
+/// Rejects everything but ssh and `ports`, now and after each boot. The unit stands in for the
+/// package netfilter-persistent.
+fn load_plain_rules(host: Host, ports: &[&str]) -> Result<()> {
+    let mut accepted = vec![
+        "-m conntrack --ctstate RELATED,ESTABLISHED".to_owned(),
+        "-p icmp".to_owned(),
+        "-i lo".to_owned(),
+    ];
+    let ports = ["22/tcp"].iter().chain(ports);
+    for (port, protocol) in ports.filter_map(|port| port.split_once('/')) {
+        accepted.push(format!("-p {protocol} --dport {port}"));
+    }
+    let accepted = accepted.join(" -j ACCEPT\n-A INPUT ");
+    let reject = "-j REJECT --reject-with icmp-host-prohibited";
+    let rules = format!(
+        "*filter\n-A INPUT {accepted} -j ACCEPT\n-A INPUT {reject}\n-A FORWARD {reject}\nCOMMIT\n"
+    );
+    let unit = format!(
+        "[Unit]\nBefore=docker.service\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
+         ExecStart=/usr/sbin/iptables-restore --noflush {IPTABLES_FILE}\n\
+         [Install]\nWantedBy=multi-user.target\n"
+    );
+    fs::create_dir_all(host.path("/etc/iptables")?)?;
+    fs::write(host.path(IPTABLES_FILE)?, rules)?;
+    fs::write(host.path("/etc/systemd/system/lab-iptables.service")?, unit)?;
+    run(host, "systemctl enable --now lab-iptables")
 }
 
 fn run(host: Host, line: &str) -> Result<()> {
@@ -267,4 +327,27 @@ pub fn in_debian(namespace: &str, program: &str) -> Cmd {
     cmd_in(namespace, "chroot")
         .arg(debian::folder())
         .arg(program)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn vpc_and_anchor_addresses_exclude_each_other_and_nat() {
+        let with = |vpc, anchor, nat| {
+            let mut uplinks = [Uplink::default(); MAX_UPLINKS];
+            uplinks[0].nat = nat;
+            let environment = Environment {
+                vpc,
+                anchor,
+                uplinks,
+                ..Environment::default()
+            };
+            environment.check(2).is_ok()
+        };
+        let nat = Some(Nat::Hairpin);
+        assert!(with(true, false, None) && with(false, true, None));
+        assert!(!with(true, true, None) && !with(true, false, nat) && !with(false, true, nat));
+    }
 }

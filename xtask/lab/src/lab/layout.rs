@@ -29,6 +29,8 @@ const SUBNET6: &str = "fd6f:7263:6864:205";
 /// documentation (RFC 5737 and RFC 3849).
 const PUBLIC_SUBNET: &str = "203.0.113";
 const PUBLIC_SUBNET6: &str = "2001:db8:205";
+/// This replaces the IPv4 prefix in a VPC, which is 10.0.0.0/16.
+const VPC_SUBNET: &str = "10.0.101";
 /// Length of the IPv4 network prefix of the hosts' network, in bits.
 pub const PREFIX_LEN: u8 = 24;
 /// Length of the IPv6 network prefix of the hosts' network, in bits.
@@ -75,8 +77,11 @@ pub fn client_address6() -> String {
 
 /// The IPv4 address of a machine on the hosts' network. Host n1 has number 1, and so on.
 pub fn address(number: u8) -> String {
-    let subnet = if environment().is_public() {
+    let environment = environment();
+    let subnet = if environment.is_public() {
         PUBLIC_SUBNET
+    } else if environment.vpc {
+        VPC_SUBNET
     } else {
         SUBNET
     };

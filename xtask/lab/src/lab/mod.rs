@@ -453,7 +453,7 @@ fn check(options: Options) -> Result<()> {
         );
     }
     if options.kind == Kind::Thin && !options.environment.suits_thin_hosts() {
-        bail!("a VPN, a firewall and a resolver need full hosts; use --kind full");
+        bail!("a VPN, a firewall, a resolver and --anchor need full hosts; use --kind full");
     }
     if options.kind == Kind::Full && options.memory.is_some() {
         bail!("only thin hosts can have a memory limit; use --kind thin");

@@ -15,6 +15,7 @@ use super::host::{Host, cmd_in, daemon_path};
 use super::layout::{CLIENT, RUN, environment};
 use super::rented::ROOT_KEY_OPTIONS;
 pub use super::rented::USER;
+use super::wiring::clouds;
 use super::{full, projects};
 
 /// Makes a key, and an `ssh` that runs the real one with the laptop's configuration: ssh itself
@@ -74,11 +75,12 @@ pub fn set_up_laptop(hosts: &[Host]) -> Result<()> {
         home.display()
     )];
     for host in hosts {
-        config.push(format!(
-            "Host {}\nHostName {}\n",
-            host.name(),
+        let address = if environment().anchor {
+            clouds::reserved_address(host.number())
+        } else {
             host.address()
-        ));
+        };
+        config.push(format!("Host {}\nHostName {address}\n", host.name()));
         authorize(*host, &fs::read_to_string(home.join(".ssh/key.pub"))?)?;
     }
     fs::write(home.join(".ssh/config"), config.concat())?;

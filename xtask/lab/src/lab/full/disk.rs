@@ -16,7 +16,7 @@ use crate::lab::layout::{
     switch_address,
 };
 use crate::lab::wiring::links::{SECOND_UPLINK, UPLINK};
-use crate::lab::wiring::{nat, vpn};
+use crate::lab::wiring::{clouds, nat, vpn};
 
 /// Folder for systemd units that a host's administrator adds.
 const UNITS: &str = "etc/systemd/system";
@@ -117,6 +117,9 @@ fn uplinks(number: u8, environment: Environment) -> Vec<(&'static str, String)> 
         address(number),
         address6(number),
     );
+    if environment.anchor {
+        first += &format!("Address={}/32\n", clouds::anchor_address(number));
+    }
     if !environment.second_uplink {
         let (gateway, gateway6) = (address(SWITCH_NUMBER), address6(SWITCH_NUMBER));
         first += &format!("Gateway={gateway}\nGateway={gateway6}\n");
