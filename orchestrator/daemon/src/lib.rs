@@ -140,8 +140,8 @@ pub struct RestoreRequest {
     pub backup: Backup,
     /// The snapshot that had it, if it does not come from a file.
     pub origin: Option<Origin>,
-    /// Whether to make a copy that cannot act for the cluster, which may still be running.
-    pub is_rehearsal: bool,
+    /// Set for a copy that cannot act for the cluster, which may still be running.
+    pub rehearsal: Option<orch_core::control::Egress>,
 }
 
 /// `swarm join`.

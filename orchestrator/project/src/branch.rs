@@ -14,6 +14,9 @@ use crate::Names;
 pub struct Branch {
     /// Where its new volumes get their data.
     pub source: DataSource,
+    /// The other stacks that its data has come from, such as the source of its source.
+    #[serde(default, skip_serializing_if = "Names::is_empty")]
+    pub earlier_sources: Names,
     /// Whether its services may connect to anything outside of the project.
     pub egress: Egress,
     /// The volumes that were copied, or are being copied, each with the ID of that operation.
@@ -33,7 +36,7 @@ pub struct DataSource {
 /// The value of `--egress`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Egress {
-    /// A service without its own `orch.policy.to` reaches only its project.
+    /// A branch reaches only its project, and a rehearsal only its cluster.
     #[default]
     Closed,
     /// The project's files decide.
@@ -54,6 +57,18 @@ pub struct BranchRequest {
     pub directories: Names,
     /// Whether its success must prove a restore of the backups, so that no volume may exist yet.
     pub is_drill: bool,
+}
+
+impl FromStr for Egress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "open" => Ok(Self::Open),
+            "closed" => Ok(Self::Closed),
+            _ => Err("expected \"open\" or \"closed\""),
+        }
+    }
 }
 
 impl FromStr for DataSource {

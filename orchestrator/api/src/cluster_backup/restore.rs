@@ -28,7 +28,7 @@ pub struct Request {
     /// The beginning of a snapshot's ID.
     pub snapshot: Option<String>,
     pub addresses: WantedAddresses,
-    pub is_rehearsal: bool,
+    pub rehearsal: Option<orch_core::control::Egress>,
 }
 
 /// A snapshot on this host's disk.
@@ -155,7 +155,7 @@ async fn install(
     };
     let request = RestoreRequest {
         addresses: request.addresses,
-        is_rehearsal: request.is_rehearsal,
+        rehearsal: request.rehearsal,
         backup,
         origin: Some(Origin {
             saved: saved.clone(),

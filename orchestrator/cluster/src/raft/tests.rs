@@ -123,6 +123,7 @@ fn cluster(interval: u64, trailing: u64) -> Change {
         forks: Vec::new(),
         removed_volumes: Vec::new(),
         is_rehearsal: false,
+        is_confined: false,
         stopped_services: Default::default(),
         level: Default::default(),
     };

@@ -50,6 +50,7 @@ pub use networking::network::{
     create_network, is_being_left, is_lent, network_warnings, remove_network,
 };
 pub use networking::policy::only_warnings;
+pub use orch_project::branch::Egress;
 pub use services::add_on::{login_warning, schedule_fault, schedule_warning};
 pub use services::artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_image};
 pub use services::canary::{failing_canary_ports, promote_service};

@@ -65,6 +65,11 @@ impl State {
         self.cluster().is_some_and(|cluster| cluster.is_rehearsal)
     }
 
+    /// Whether it is a rehearsal whose tasks connect to nothing outside.
+    pub fn is_confined(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.is_confined)
+    }
+
     /// Whether a service gets no tasks until a user of the rehearsal starts it.
     pub fn is_stopped_for_rehearsal(&self, service: &ServiceId) -> bool {
         let cluster = self.cluster();

@@ -78,10 +78,10 @@ impl Owner {
         };
         let mut entropy = Entropy::from_seed(rand::random());
         let mut tx = Tx::new(state, manager::now(), &mut entropy);
-        if request.is_rehearsal {
+        if let Some(egress) = request.rehearsal {
             let root_ca = ca::new_root(SystemTime::now())?;
             let tokens = token::new_tokens(CertificateAuthority::open(&root_ca)?.root().digest());
-            control::begin_rehearsal(&mut tx, root_ca, tokens)?;
+            control::begin_rehearsal(&mut tx, root_ca, tokens, egress)?;
         }
         let node = match &request.origin {
             Some(origin) => control::restore_snapshot(&mut tx, host, origin)?,
@@ -90,7 +90,7 @@ impl Owner {
         let restored = tx.cluster().cloned();
         let changes = tx.into_changes();
         let credentials = certify(restored.as_deref().unwrap_or(cluster), &node).await?;
-        if !request.is_rehearsal
+        if request.rehearsal.is_none()
             && let Some(alive) = client::one_alive(&credentials, &managers(state)).await?
         {
             return Err(LifecycleError::StillAlive(alive));

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
 use clap::{Args, Subcommand, ValueEnum};
+use orch_project::branch::Egress;
 
 use super::system::FormatOnly;
 use crate::flags::{ExternalCa, GoDuration};
@@ -262,6 +263,9 @@ pub struct SwarmRestore {
     /// Make an isolated copy with stopped services, while the swarm itself may keep running
     #[arg(long)]
     pub rehearsal: bool,
+    /// Whether the tasks of a rehearsal may connect outside of it [default: closed]
+    #[arg(long, value_name = "open|closed", requires = "rehearsal")]
+    pub egress: Option<Egress>,
     /// Its addresses.
     #[command(flatten)]
     pub addresses: AddressFlags,

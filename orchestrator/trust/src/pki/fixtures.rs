@@ -45,6 +45,7 @@ pub fn cluster(root_ca: RootCa) -> Cluster {
         forks: Vec::new(),
         removed_volumes: Vec::new(),
         is_rehearsal: false,
+        is_confined: false,
         stopped_services: Default::default(),
         level: Default::default(),
     }

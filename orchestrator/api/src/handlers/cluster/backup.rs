@@ -36,6 +36,7 @@ struct RestoreBody {
     key: String,
     backup: String,
     rehearsal: bool,
+    egress: orch_core::control::Egress,
 }
 
 /// What `swarm restore --from` posts.
@@ -48,6 +49,7 @@ struct SnapshotBody {
     repository: String,
     snapshot: Option<String>,
     rehearsal: bool,
+    egress: orch_core::control::Egress,
 }
 
 /// `POST /orch/swarm/backup`: answers the file in base 64 and the key that opens it. orchd keeps no
@@ -84,7 +86,7 @@ pub async fn restore(
         },
         backup: Backup::open(&file, &key)?,
         origin: None,
-        is_rehearsal: body.rehearsal,
+        rehearsal: body.rehearsal.then_some(body.egress),
     };
     let node = api.daemon.restore(request).await?;
     Ok((nat_warning(&api), Json(node.to_string())))
@@ -101,7 +103,7 @@ pub async fn restore_snapshot(
     let request = cluster_backup::restore::Request {
         repository: separation::parse(&file.0).map_err(ApiError::bad_request)?,
         snapshot: body.snapshot.filter(|id| !id.is_empty()),
-        is_rehearsal: body.rehearsal,
+        rehearsal: body.rehearsal.then_some(body.egress),
         addresses: WantedAddresses {
             listen: body.listen_addr,
             advertise: body.advertise_addr,

@@ -104,6 +104,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         forks: Vec::new(),
         removed_volumes: Vec::new(),
         is_rehearsal: false,
+        is_confined: false,
         stopped_services: BTreeSet::new(),
         level: init.description.level,
     });

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use orch_project::branch::Egress;
+
 use crate::control::ControlError;
 use crate::objects::cluster::{JoinTokens, RootCa};
 use crate::objects::{Cluster, Runs, Service, ServiceSpec, Task, Volume};
@@ -20,6 +22,7 @@ pub fn begin_rehearsal(
     tx: &mut Tx<'_>,
     root_ca: RootCa,
     join_tokens: JoinTokens,
+    egress: Egress,
 ) -> Result<(), ControlError> {
     let original = State::clone(tx);
     let cluster = original.cluster();
@@ -32,6 +35,7 @@ pub fn begin_rehearsal(
         remote_api: None,
         removed_nodes: BTreeMap::new(),
         is_rehearsal: true,
+        is_confined: egress == Egress::Closed,
         stopped_services: services.collect(),
         ..Cluster::clone(cluster)
     };

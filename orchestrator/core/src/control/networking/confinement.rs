@@ -1,22 +1,29 @@
-//! Keeps a branch from acting as its source: it calls nothing outside, and serves none of the
+//! Keeps a copy from acting as its source: it calls nothing outside, and serves none of the
 //! source's host names.
 
 use orch_project::Names;
 use orch_project::branch::Egress;
 
 use crate::control::ControlError;
+use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::http::{Location, PREFIX, group_prefix};
-use crate::objects::options::policy::TO;
+use crate::objects::options::policy::{Peer, Rule, TO, rules};
 use crate::objects::token::stack_of;
 use crate::objects::{HostName, Labels, ServiceSpec};
 use crate::store::State;
 
 /// The variable from which nginx-proxy reads a container's host names.
 const VIRTUAL_HOST: &str = "VIRTUAL_HOST=";
+const TRAEFIK_SERVICES: &str = "traefik.http.services.";
 
-/// Gives the spec of a closed branch's service the policy that keeps it inside, unless it has its
-/// own. Every spec passes here, whichever client has sent it.
+/// Gives the spec of a closed branch's service the policy that keeps it inside. Every spec passes
+/// here, whichever client has sent it.
 pub(crate) fn close_egress(state: &State, spec: &mut ServiceSpec) -> Result<(), ControlError> {
+    // In a rehearsal, a service that is still stopped may be changed in several steps.
+    let known = state.service_by_name(&spec.name);
+    if !known.is_some_and(|known| state.is_stopped_for_rehearsal(&known.id)) {
+        check_rehearsal(state, spec)?;
+    }
     let stack = stack_of(&spec.labels).and_then(|name| state.stack_by_name(name));
     let Some(stack) = stack.filter(|stack| {
         stack
@@ -40,9 +47,8 @@ pub(crate) fn close_egress(state: &State, spec: &mut ServiceSpec) -> Result<(), 
         "joins the network of another stack's service"
     } else {
         // A sidecar has the policy of its owner.
-        if owner.is_none() && !spec.labels.contains_key(TO) {
-            spec.labels
-                .insert(TO.to_owned(), format!("stack:{}", stack.name));
+        if owner.is_none() {
+            restrict(state, &stack.name, spec);
         }
         return Ok(());
     };
@@ -53,7 +59,71 @@ pub(crate) fn close_egress(state: &State, spec: &mut ServiceSpec) -> Result<(), 
     )))
 }
 
-/// The host names that orchd's proxy, Traefik, Caddy or nginx-proxy would route to a service.
+/// Leaves a service only the connections that its own rules allow, and that stay in its stack.
+fn restrict(state: &State, stack: &str, spec: &mut ServiceSpec) {
+    // A policy allows the service's own DNS servers.
+    spec.task.container.dns.nameservers.clear();
+    let value = match rules(&spec.labels, TO) {
+        Ok(None) => format!("stack:{stack}"),
+        Ok(Some(own)) => {
+            let inside = own.into_iter().filter_map(|Rule { peer, ports }| {
+                let peer = part_in_stack(state, stack, peer)?;
+                Some(Rule { peer, ports }.to_string())
+            });
+            let inside = Vec::from_iter(inside);
+            match inside.is_empty() {
+                true => "none".to_owned(),
+                false => inside.join(", "),
+            }
+        }
+        // Validation refuses it.
+        Err(_) => return,
+    };
+    spec.labels.insert(TO.to_owned(), value);
+}
+
+/// A service gets its full name, because a short one means another stack's while its own is absent.
+fn part_in_stack(state: &State, stack: &str, peer: Peer) -> Option<Peer> {
+    let is_foreign = |name: &str| {
+        let service = state.service_by_name(name);
+        let owner = service.and_then(|service| stack_of(&service.spec.labels));
+        owner.is_some_and(|owner| owner != stack)
+    };
+    match peer {
+        Peer::Any => Some(Peer::Stack(stack.to_owned())),
+        Peer::Stack(name) => (name == stack).then_some(Peer::Stack(name)),
+        Peer::Service(name) if is_foreign(&name) => None,
+        Peer::Service(name) if name.starts_with(&format!("{stack}_")) => Some(Peer::Service(name)),
+        Peer::Service(name) => Some(Peer::Service(format!("{stack}_{name}"))),
+        Peer::Containers | Peer::Range(_) | Peer::Domain(_) => None,
+    }
+}
+
+/// Fails if a service would reach out of a closed rehearsal in a way that no policy sees.
+pub(crate) fn check_rehearsal(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
+    if !state.is_confined() {
+        return Ok(());
+    }
+    let is_remote = |mount: &&Mount| {
+        matches!(mount.source, MountSource::Volume { name: Some(_), .. })
+            && mount.holds_state()
+            && mount.local_volume().is_none()
+            && mount.files().is_none()
+    };
+    let gap = match spec.task.container.mounts.iter().find(is_remote) {
+        Some(mount) => format!("can write to shared storage at {}", mount.target),
+        None if spec.is_on_host() => "is on the host network".to_owned(),
+        None => return Ok(()),
+    };
+    Err(ControlError::FailedPrecondition(format!(
+        "service {} {gap}, so it could reach out of this rehearsal: change that with \"orchctl \
+         service update\", or restore again with \"--egress open\"",
+        spec.name
+    )))
+}
+
+/// The host names that orchd's proxy, Traefik, Caddy or nginx-proxy would route to a service, and
+/// its names as a service of Traefik.
 pub(crate) fn host_names(spec: &ServiceSpec) -> Names {
     let locations = spec
         .options()
@@ -83,9 +153,18 @@ fn names_for_other_proxies(spec: &ServiceSpec) -> Names {
     let names = words
         .map(|word| word.trim_start_matches("//"))
         .filter(|word| word.contains('.'));
+    let names = names.filter_map(|name| Some(name.parse::<HostName>().ok()?.to_string()));
+    let keys = spec.labels.keys().chain(container.labels.keys());
     names
-        .filter_map(|name| Some(name.parse::<HostName>().ok()?.to_string()))
+        .chain(keys.filter_map(|key| traefik_service(key)))
         .collect()
+}
+
+/// Traefik merges the servers of all services with one name, whatever their routers' rules say.
+fn traefik_service(label: &str) -> Option<String> {
+    let label = label.to_lowercase();
+    let (name, _) = label.strip_prefix(TRAEFIK_SERVICES)?.split_once('.')?;
+    Some(format!("{TRAEFIK_SERVICES}{name}"))
 }
 
 /// Whether a label configures a proxy. Its routers and their logins only work as a whole.

@@ -11,7 +11,7 @@ use super::sidecars::check_owners;
 use crate::base::ids::{ID_LEN, ServiceId};
 use crate::control::ControlError;
 use crate::control::networking::balancing::check_local_ingress;
-use crate::control::networking::confinement::close_egress;
+use crate::control::networking::confinement::{check_rehearsal, close_egress};
 use crate::control::networking::floating::check_floating_ports;
 use crate::control::volumes::volume_lifecycle::{check_volume_options, volume_warnings};
 use crate::networking::allocate;
@@ -177,6 +177,7 @@ pub fn promotes_canary(state: &State, service: &Service, spec: &ServiceSpec) -> 
 /// wait for their client to attach. A paused update continues, and a rehearsal's stop ends.
 pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
     let mut service = get(tx, id)?;
+    check_rehearsal(tx, &service.spec)?;
     crate::control::membership::rehearsal::release(tx, &mut service);
     let is_paused =
         |status: &mut UpdateStatus| status.state == UpdateState::Paused && status.canary.is_none();

@@ -201,7 +201,7 @@ impl<'a> View<'a> {
             self.add_vips(service, options, &backends);
             self.add_published(service, options, &backends, PublishMode::Ingress);
             self.add_routes(service, &backends);
-            self.add_service_names(service, tasks, &backends);
+            self.add_service_names(service, tasks, &backends, names::Audience::Everyone);
             self.add_standbys(service);
         }
         self.add_removed();

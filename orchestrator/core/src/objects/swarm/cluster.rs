@@ -62,6 +62,9 @@ pub struct Cluster {
     /// Whether it is a copy from `swarm restore --rehearsal`, which must not act for its original.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_rehearsal: bool,
+    /// Whether it is a rehearsal whose tasks connect to nothing outside.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confined: bool,
     /// The services of a rehearsal that no user has started yet.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped_services: BTreeSet<ServiceId>,

@@ -136,7 +136,7 @@ fn backup_is_restored_only_when_no_manager_is_left() {
         addresses: host.init_request().addresses,
         backup,
         origin: None,
-        is_rehearsal: false,
+        rehearsal: None,
     };
     let again = request.clone();
     let refused = host.does(async |owner| owner.restore(request).await);

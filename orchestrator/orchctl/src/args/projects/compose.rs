@@ -187,7 +187,7 @@ pub struct ComposeUp {
     #[arg(long, value_name = "STACK[@backup]", value_parser = data_from)]
     pub data_from: Option<DataFrom>,
     /// Whether a project with copied data may connect outside of itself; stays [default: closed]
-    #[arg(long, value_name = "open|closed", value_parser = egress)]
+    #[arg(long, value_name = "open|closed")]
     pub egress: Option<Egress>,
     /// Do not ask before taking a port from another program
     #[arg(short, long)]
@@ -283,14 +283,6 @@ fn data_from(text: &str) -> Result<DataFrom, &'static str> {
         return Ok(DataFrom::Off);
     }
     text.parse().map(DataFrom::Source)
-}
-
-fn egress(text: &str) -> Result<Egress, &'static str> {
-    match text {
-        "open" => Ok(Egress::Open),
-        "closed" => Ok(Egress::Closed),
-        _ => Err("expected \"open\" or \"closed\""),
-    }
 }
 
 /// The manager checks the range. Its label has no unit for days.

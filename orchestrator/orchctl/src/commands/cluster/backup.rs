@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use orch_api_types::orch::{Backup, RestoredSwarm, Token};
+use orch_project::branch::Egress;
 use serde_json::{Value, json};
 
 use crate::commands::swarm::{locks_managers, manager_address};
@@ -34,6 +35,7 @@ pub async fn restore(client: &Client, args: &SwarmRestore) -> Result<()> {
         "AdvertiseAddr": args.addresses.advertise_addr.as_deref().unwrap_or_default(),
         "DataPathAddr": args.addresses.data_path_addr.as_deref().unwrap_or_default(),
         "Rehearsal": args.rehearsal,
+        "Egress": args.egress.unwrap_or_default(),
     });
     if let Some(repository) = &args.from {
         request["Repository"] = json!(read_as_base64(repository)?);
@@ -81,6 +83,12 @@ async fn show_restored(client: &Client, args: &SwarmRestore, node_id: &str) -> R
         false => view::restored(node_id, &swarm.join_tokens.worker, &address),
     };
     output::print(&text)?;
+    if args.rehearsal && args.egress != Some(Egress::Open) {
+        output::line(
+            "Its tasks cannot connect to anything outside of it. To allow that, restore with \
+             \"--egress open\".",
+        )?;
+    }
     show_tokens(client).await
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_project::Names;
 use orch_project::branch::{Branch, BranchRequest, DataSource, Egress};
+use orch_project::labels::ONE_OFF;
 use orch_project::request::{Operation, Removal};
 
 use super::record::current_stack;
@@ -47,11 +48,12 @@ pub(super) fn apply(
         return end(tx, stack, request).map(|()| Branching::default());
     };
     let mut branching = begin(tx, stack, source, request, input)?;
+    check_left_out(tx, name, input)?;
     for service in input.services.values_mut() {
         for host in adapt_to_branch(tx, &mut service.spec)? {
             branching.notices.push(format!(
                 "{} does not serve {host}, because a copy takes over no route of {}. To reach the \
-                 copy, give it another host name",
+                 copy, give it another name",
                 service.spec.name, source.stack
             ));
         }
@@ -66,11 +68,33 @@ pub fn adapt_to_branch(state: &State, spec: &mut ServiceSpec) -> Result<Names, C
         return Ok(Names::new());
     };
     close_egress(state, spec)?;
-    let reserved = current_stack(state, &branch.source.stack).record.host_names;
-    Ok(drop_routes(
-        spec,
-        &reserved.into_values().flatten().collect(),
-    ))
+    let sources = branch.earlier_sources.iter().chain([&branch.source.stack]);
+    let reserved = sources.flat_map(|name| {
+        let record = current_stack(state, name).record;
+        record.host_names.into_values().flatten()
+    });
+    Ok(drop_routes(spec, &reserved.collect()))
+}
+
+/// Fails if a closed branch has a service that the deployment would leave able to call out.
+fn check_left_out(state: &State, stack: &str, input: &PlanInput) -> Result<(), ControlError> {
+    let planned = Names::from_iter(input.services.values().map(|it| it.spec.name.clone()));
+    for spec in state.stack_services(stack).map(|service| &service.spec) {
+        // A one-off job has the policy of its service.
+        if planned.contains(&spec.name) || spec.labels.contains_key(ONE_OFF) {
+            continue;
+        }
+        let mut closed = spec.clone();
+        close_egress(state, &mut closed)?;
+        if closed != *spec {
+            return Err(ControlError::FailedPrecondition(format!(
+                "service {} is not part of this deployment, and could still call out with copied \
+                 data: deploy it too, remove it, or add \"--egress open\"",
+                spec.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn begin(
@@ -94,6 +118,14 @@ fn begin(
         actor.authorize_clone(tx, &new.source, &new.name)?;
         copies.insert(new.name.clone(), new.source.clone());
     }
+    // A stack in between may be removed, or have lost the routes that the files still have.
+    let of_source = current_stack(tx, &source.stack).record.branch;
+    let mut earlier_sources = Names::new();
+    for known in of_source.iter().chain(&stack.record.branch) {
+        earlier_sources.extend(known.earlier_sources.iter().cloned());
+        earlier_sources.insert(known.source.stack.clone());
+    }
+    earlier_sources.retain(|name| *name != source.stack && *name != stack.name);
     let mut operations = stack
         .record
         .branch
@@ -116,6 +148,7 @@ fn begin(
     stack.record.volumes.extend(found.owned);
     stack.record.branch = Some(Branch {
         source: source.clone(),
+        earlier_sources,
         egress: request.egress,
         copies: operations,
     });

@@ -66,7 +66,9 @@ impl CommonNetwork {
 
     /// Continues from the state `before` to `state`. Returns the difference, if there is one.
     pub fn follow(&mut self, before: &State, state: &State) -> Option<NetworkDifference> {
-        let is_new = before.cluster().is_none() || before.proxy_gateway() != state.proxy_gateway();
+        let is_new = before.cluster().is_none()
+            || before.proxy_gateway() != state.proxy_gateway()
+            || before.is_confined() != state.is_confined();
         let next = if is_new || has_other_networks(before, state) {
             let services = state.services().map(|s| Unit::Service(s.id.clone()));
             let units: BTreeSet<Unit> =
@@ -102,6 +104,7 @@ impl CommonNetwork {
         for change in services.filter(|change| !change.is_alike(service_looks_alike)) {
             units.extend(change.any().map(|s| Unit::Service(s.id.clone())));
         }
+        add_copies(&mut units, before, state);
         let networks: Vec<_> = state.changed_networks(before).collect();
         let has_other_zones = hosts::has_other_zones(before, state);
         let has_other_bans = state.changed_bans(before).next().is_some();
@@ -210,6 +213,18 @@ fn add_nodes(units: &mut BTreeSet<Unit>, before: &State, state: &State) -> bool 
         }
     }
     is_any
+}
+
+/// Adds the services of the stacks that have got, lost or changed the source of their data.
+fn add_copies(units: &mut BTreeSet<Unit>, before: &State, state: &State) {
+    for change in state.changed_stacks(before) {
+        let [old, new] = [change.old, change.new]
+            .map(|stack| Some(&stack?.record.branch.as_ref()?.source.stack));
+        if let Some(stack) = change.any().filter(|_| old != new) {
+            let services = state.stack_services(&stack.name);
+            units.extend(services.map(|service| Unit::Service(service.id.clone())));
+        }
+    }
 }
 
 /// Whether a network was replaced or removed that services or containers may be on.

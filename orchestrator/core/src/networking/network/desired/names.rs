@@ -13,7 +13,8 @@ use crate::base::ids::NetworkId;
 use crate::networking::network::{Frontend, Vni, reverse_name};
 use crate::objects::service::EndpointMode;
 use crate::objects::task::{SlotId, TaskOwner};
-use crate::objects::{Service, ServiceSpec, Task};
+use crate::objects::token::stack_of;
+use crate::objects::{Labels, Service, ServiceSpec, Task};
 use crate::tasks::task_state::TaskState;
 use crate::validate::is_dns_name;
 
@@ -21,6 +22,13 @@ use crate::validate::is_dns_name;
 const SHORT_ID: usize = 12;
 
 type Names = BTreeMap<(Vni, String), BTreeSet<IpAddr>>;
+
+/// Whose queries a set of names answers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    Everyone,
+    OwnProject,
+}
 
 impl View<'_> {
     /// A service has DNS names in the networks of its spec. A service without networks there has
@@ -30,6 +38,7 @@ impl View<'_> {
         service: &Service,
         serving: &[&Arc<Task>],
         backends: &[&Arc<Task>],
+        audience: Audience,
     ) {
         for config in service.spec.networks() {
             let (network, aliases) = (&config.target, &config.aliases);
@@ -51,6 +60,11 @@ impl View<'_> {
                 .iter()
                 .filter(|alias| !is_name_of_first_replica(service, alias));
             for name in iter::once(&service.spec.name).chain(aliases) {
+                if audience == Audience::Everyone
+                    && self.is_withheld(&service.spec.labels, vni, name)
+                {
+                    continue;
+                }
                 // Until the service serves, clients reach the one that it replaces in a Swarm.
                 let replaced = (vni, name.to_lowercase());
                 if of_tasks.is_empty() && self.out.swarm_names.contains_key(&replaced) {
@@ -60,6 +74,21 @@ impl View<'_> {
                 self.add_name(vni, &format!("tasks.{name}"), &of_tasks);
             }
         }
+    }
+
+    /// A copy has the aliases and host names of its source. So on a network that it shares, others
+    /// find it only by the names that contain its own project's.
+    fn is_withheld(&self, labels: &Labels, vni: Vni, name: &str) -> bool {
+        let stack = stack_of(labels).and_then(|stack| self.state.stack_by_name(stack));
+        let Some(copy) = stack.filter(|stack| stack.record.branch.is_some()) else {
+            return false;
+        };
+        let mut own = self.state.stack_networks(&copy.name);
+        let is_of_source = copy.record.branch.iter().any(|branch| {
+            let source = &branch.source.stack;
+            source.contains(&copy.name) && (name == source || has_word(name, source))
+        });
+        !own.any(|network| network.vni == vni) && (is_of_source || !has_word(name, &copy.name))
     }
 
     /// The names that a service has if it serves, in lower case.
@@ -109,7 +138,13 @@ impl View<'_> {
             } else {
                 continue;
             };
-            for (vni, own, addresses) in self.own_names(task) {
+            let service = task.service().and_then(|id| self.state.service(id));
+            let id = task.status.container.as_ref().map_or("", |it| &it.id);
+            for (vni, mut own, addresses) in self.own_names(task) {
+                own.retain(|name| {
+                    (name.len() == SHORT_ID && id.starts_with(name.as_str()))
+                        || service.is_none_or(|it| !self.is_withheld(&it.spec.labels, vni, name))
+                });
                 for name in own.into_iter().filter(|name| is_dns_name(name)) {
                     let known = names.entry((vni, name.to_lowercase())).or_default();
                     known.extend(addresses.clone());
@@ -187,6 +222,15 @@ impl View<'_> {
             }
         }
     }
+}
+
+/// Whether `word` is a proper part of a name, between its ends or separators.
+fn has_word(name: &str, word: &str) -> bool {
+    let is_letter = |letter: char| letter.is_ascii_alphanumeric();
+    name.len() > word.len()
+        && name.match_indices(word).any(|(at, _)| {
+            !name[..at].ends_with(is_letter) && !name[at + word.len()..].starts_with(is_letter)
+        })
 }
 
 /// Such an alias leads to the first of several replicas. With a single one, it keeps the virtual

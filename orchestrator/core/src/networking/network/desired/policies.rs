@@ -10,7 +10,7 @@ use crate::networking::network::policy::{
     Identity, Owner, Peer, Policy, Ports, Rule, name_in_rules, resolve,
 };
 use crate::networking::network::{DesiredNetwork, Frontend, Protocol};
-use crate::objects::task::TaskOwner;
+use crate::objects::task::{ContainerSpec, TaskOwner};
 use crate::objects::token::stack_of;
 use crate::objects::{Labels, Network, Task};
 use crate::store::State;
@@ -30,7 +30,7 @@ impl View<'_> {
             {
                 let last = task.removed_service.as_ref().map(|it| &it.policy);
                 let policy = last.unwrap_or(labels).options().policy.clone();
-                let policy = policy.map(|it| compile(self.state, labels, it, name_servers(task)));
+                let policy = of_tasks(self.state, labels, policy, &task.spec.container);
                 let owner = Owner::Service(name.to_owned());
                 if let Some(policy) = policy
                     && (last.is_some() || !self.out.policies.contains_key(&owner))
@@ -41,11 +41,10 @@ impl View<'_> {
         }
         for spec in self.services.iter().map(|service| &service.spec) {
             let name = name_in_rules(&spec.name, &spec.labels);
-            if let Some(policy) = spec.options().policy.clone()
+            let own = spec.options().policy.clone();
+            if let Some(policy) = of_tasks(self.state, &spec.labels, own, &spec.task.container)
                 && (name == spec.name || self.state.service_by_name(name).is_none())
             {
-                let servers = &spec.task.container.dns.nameservers;
-                let policy = compile(self.state, &spec.labels, policy, servers);
                 self.out
                     .policies
                     .insert(Owner::Service(name.to_owned()), policy);
@@ -83,8 +82,25 @@ impl View<'_> {
     }
 }
 
-fn name_servers(task: &Task) -> &[IpAddr] {
-    &task.spec.container.dns.nameservers
+/// The policy of a service's tasks. In a closed rehearsal, it allows nothing outside. The HTTP
+/// proxy has no data, and must reach its node.
+fn of_tasks(
+    state: &State,
+    labels: &Labels,
+    own: Option<Policy>,
+    container: &ContainerSpec,
+) -> Option<Policy> {
+    if !state.is_confined() || container.options().http_proxy {
+        return Some(compile(state, labels, own?, &container.dns.nameservers));
+    }
+    let mut policy = own.filter(|own| !own.is_audit).unwrap_or_default();
+    let any = Rule {
+        peer: Peer::Any,
+        ports: Vec::new(),
+    };
+    let to = policy.to.get_or_insert(vec![any]);
+    to.retain(|rule| !rule.peer.is_outside());
+    Some(compile(state, labels, policy, &[]))
 }
 
 fn identity_of(state: &State, task: &Task) -> Identity {

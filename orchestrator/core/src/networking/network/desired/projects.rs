@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use orch_project::labels::PROJECT;
 
+use super::names::Audience;
 use super::{View, serving_tasks};
 use crate::base::scope::Unit;
 use crate::networking::network::{DesiredNetwork, Names};
@@ -64,7 +65,7 @@ fn names(state: &State, project: &str) -> Names {
         let serving = serving_tasks(state.tasks_of(Some(&service.id)), state);
         let tasks = serving.get(&service.id).map_or(&[][..], Vec::as_slice);
         let backends = view.backends(service, tasks);
-        view.add_service_names(service, tasks, &backends);
+        view.add_service_names(service, tasks, &backends, Audience::OwnProject);
         add_short_name(&mut view, &service.spec);
     }
     // A service that waits for its dependencies does not exist yet. A proxy that resolved its name

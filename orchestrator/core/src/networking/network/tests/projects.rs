@@ -1,5 +1,6 @@
 //! The names that the tasks of a Compose project see.
 
+use orch_project::branch::{Branch, Egress};
 use orch_project::labels::PROJECT;
 
 use super::*;
@@ -158,4 +159,37 @@ fn stacks_see_all_services_with_a_name() {
         ["a_web", "a_api", "b_api"].map(|name| scene.deploy(of_stack(name, &[&shared])));
     let both = &scene.vips(&one, &shared) | &scene.vips(&other, &shared);
     assert_eq!(scene.resolve(&web, "api"), both);
+}
+
+#[test]
+fn copy_answers_others_on_a_shared_network_only_to_names_with_its_project() {
+    let mut scene = Scene::new(Bench::with_nodes(1));
+    let shared = scene.shared.clone();
+    let mut deploy = |name: &str, aliases: &[&str]| {
+        let mut spec = of_project(name, &[&shared]);
+        let own = &mut spec.task.networks[0].aliases;
+        own.extend(aliases.iter().map(|alias| (*alias).to_owned()));
+        scene.deploy(spec)
+    };
+    let source = deploy("shop_db", &["shop-db", "primary"]);
+    let copy = deploy("pr_db", &["shop-db", "primary", "db.pr"]);
+    let client = deploy("blog_web", &[]);
+    let [of_source, of_copy] = [&source, &copy].map(|id| scene.vips(id, &shared));
+    assert_eq!(scene.resolve(&client, "shop-db"), &of_source | &of_copy);
+
+    let mut stack = control::stack::current_stack(&scene.bench.state, "pr");
+    stack.record.branch = Some(Branch {
+        source: "shop".parse().unwrap(),
+        earlier_sources: [].into(),
+        egress: Egress::Open,
+        copies: [].into(),
+    });
+    scene.bench.change(|tx| tx.put(stack));
+    for name in ["db", "shop-db", "primary"] {
+        assert_eq!(scene.resolve(&client, name), of_source, "{name}");
+        assert_eq!(scene.resolve(&copy, name), of_copy, "{name}");
+    }
+    for name in ["pr_db", "db.pr"] {
+        assert_eq!(scene.resolve(&client, name), of_copy, "{name}");
+    }
 }

@@ -167,6 +167,7 @@ fn estimate_is_from_branches_of_the_same_data_or_else_from_their_source() {
                 stack: "prod".to_owned(),
                 is_backup: false,
             },
+            earlier_sources: [].into(),
             egress: Egress::Open,
             copies: [].into(),
         });

@@ -10,14 +10,14 @@ use crate::objects::operation::OperationKind;
 use crate::objects::options::policy::TO;
 use crate::objects::{Content, FileSpec, Labels, ServiceSpec};
 
-const HOSTS: &str = "orch.http.80.hosts";
+pub(super) const HOSTS: &str = "orch.http.80.hosts";
 
-fn db(world: &World) -> ServiceSpec {
+pub(super) fn db(world: &World) -> ServiceSpec {
     with_labels(world.spec("db", 1), &[("orch.volumes", "move")])
 }
 
 /// Staging's anonymous volume is of a later generation.
-fn with_staging(labels: &[(&str, &str)]) -> World {
+pub(super) fn with_staging(labels: &[(&str, &str)]) -> World {
     let mut world = World::new();
     let secret = FileSpec {
         name: "offsite".to_owned(),
@@ -63,14 +63,18 @@ fn copy_all(world: &mut World) {
     }
 }
 
-fn from(source: &str) -> BranchRequest {
+pub(super) fn from(source: &str) -> BranchRequest {
     BranchRequest {
         source: source.parse().ok(),
         ..BranchRequest::default()
     }
 }
 
-fn branch(world: &mut World, request: BranchRequest, spec: ServiceSpec) -> Result<PlanId, String> {
+pub(super) fn branch(
+    world: &mut World,
+    request: BranchRequest,
+    spec: ServiceSpec,
+) -> Result<PlanId, String> {
     let deployment = Deployment {
         branch: Some(Box::new(request)),
         ..Deployment::default()
@@ -93,7 +97,7 @@ fn sources(world: &World) -> Vec<String> {
     orders.map(|order| order.source.clone()).collect()
 }
 
-fn label(world: &World, key: &str) -> Option<String> {
+pub(super) fn label(world: &World, key: &str) -> Option<String> {
     world.service("db")?.spec.labels.get(key).cloned()
 }
 

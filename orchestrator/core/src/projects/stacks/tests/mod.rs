@@ -2,6 +2,7 @@
 
 mod addresses;
 mod backups;
+mod confinement;
 mod data_from;
 mod data_world;
 mod events;

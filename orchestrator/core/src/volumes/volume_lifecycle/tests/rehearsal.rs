@@ -2,9 +2,11 @@
 
 use super::backups::with_backups;
 use super::*;
-use crate::control::{AddressCommand, BackupCommand, Successor};
+use crate::control::{AddressCommand, BackupCommand, Egress, Successor};
 use crate::monitoring::problems;
 use crate::networking::http::certificates;
+use crate::networking::network::common;
+use crate::networking::network::policy::{Owner, Rule};
 use crate::objects::backup_schedule::BackupSettings;
 use crate::objects::cluster::ExternalCa;
 use crate::objects::floating::Announce;
@@ -26,6 +28,10 @@ fn run(bench: &mut Bench, command: Command) -> Result<(), ControlError> {
 
 /// Restores the state on a new host, and returns that.
 fn rehearse(bench: &mut Bench) -> NodeId {
+    rehearse_with(bench, Egress::Closed)
+}
+
+fn rehearse_with(bench: &mut Bench, egress: Egress) -> NodeId {
     let mut fresh = init(bench.node(0), &[]);
     fresh.join_tokens.worker = "its own".to_owned();
     let host = Successor {
@@ -39,7 +45,7 @@ fn rehearse(bench: &mut Bench) -> NodeId {
         manager_address: (underlay(9), 2377).into(),
     };
     let node = bench.write(|tx| {
-        control::begin_rehearsal(tx, fresh.root_ca, fresh.join_tokens)?;
+        control::begin_rehearsal(tx, fresh.root_ca, fresh.join_tokens, egress)?;
         let node = control::restore(tx, host)?;
         control::report_volumes(tx, &node, HostVolumes::default())?;
         Ok(node)
@@ -76,6 +82,44 @@ fn services_of_every_kind_stay_stopped_until_they_are_started() {
         run(&mut bench, Command::StartService(id.clone())).unwrap();
         bench.run_for(3600);
         assert_eq!(bench.serving(&id).node, Some(node), "{spec:?}");
+    }
+}
+
+#[test]
+fn rehearsal_connects_to_nothing_outside_whatever_the_labels_say_unless_it_is_open() {
+    let own = ("orch.policy.to", "db 5432, 192.0.2.9 25, dns:* 443");
+    let all = "db 5432/tcp, 192.0.2.9 25/tcp, dns:* 443/tcp";
+    for (labels, egress, allowed) in [
+        (vec![], Egress::Closed, Some("any")),
+        (vec![own], Egress::Closed, Some("db 5432/tcp")),
+        (
+            vec![own, ("orch.policy.mode", "audit")],
+            Egress::Closed,
+            Some("any"),
+        ),
+        (vec![], Egress::Open, None),
+        (vec![own], Egress::Open, Some(all)),
+    ] {
+        let (mut bench, _) = Bench::running(with_labels(service_spec("app", 1), &labels));
+        rehearse_with(&mut bench, egress);
+        let desired = common(&bench.state);
+        let policy = desired.policies.get(&Owner::Service("app".to_owned()));
+        let rules = policy.and_then(|policy| policy.to.as_ref().filter(|_| !policy.is_audit));
+        let shown = rules.map(|rules| Vec::from_iter(rules.iter().map(Rule::to_string)).join(", "));
+        assert_eq!(shown.as_deref(), allowed, "{labels:?}");
+    }
+}
+
+#[test]
+fn service_on_the_host_network_starts_only_in_an_open_rehearsal() {
+    for egress in [Egress::Closed, Egress::Open] {
+        let host = crate::base::ids::NetworkId::HOST;
+        let spec = crate::testing::fixture::on_network(service_spec("app", 1), &host);
+        let (mut bench, id) = Bench::running(spec);
+        rehearse_with(&mut bench, egress);
+        let refusal = run(&mut bench, Command::StartService(id)).err();
+        let is_refused = refusal.map(|error| error.to_string().contains("--egress open"));
+        assert_eq!(is_refused, (egress == Egress::Closed).then_some(true));
     }
 }
 
