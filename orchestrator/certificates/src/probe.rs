@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http::Request;
-use http::header::HOST;
+use http::header::{HOST, LOCATION, USER_AGENT};
+use http::{Request, Response};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use orch_core::networking::http::names::Found;
 use orch_core::networking::http::proxy::CHALLENGE_PATH;
@@ -23,6 +23,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::worker::{Failure, Worker};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Firewalls of CDNs refuse requests without one.
+const AGENT: &str = concat!("orchd/", env!("CARGO_PKG_VERSION"));
 const MAX_ADDRESSES: usize = 8;
 /// The time in which nodes learn of a new account. A failure is reported only afterwards.
 const GRACE: Duration = Duration::from_secs(5);
@@ -113,12 +115,24 @@ pub async fn look(name: &str, thumbprint: &str) -> Found {
     }
 }
 
-/// Follows no redirect and shows no body, because a deployer may control where the name leads.
+/// Shows no body, and follows only a redirect to the same URL with HTTPS, because a deployer may
+/// control where the name leads. CDNs send that one, and the CA follows it too.
 async fn fetch(address: SocketAddr, name: &str, thumbprint: &str) -> anyhow::Result<()> {
     let token = format!("orchd-{:x}", rand::random::<u64>());
-    let request = Request::get(format!("http://{address}{CHALLENGE_PATH}{token}"));
-    let request = request.header(HOST, name).body(Empty::<Bytes>::new())?;
-    let response = https::client(None).request(request).await?;
+    let path = format!("{CHALLENGE_PATH}{token}");
+    let get = |url: String| {
+        let request = Request::get(url).header(HOST, name);
+        request
+            .header(USER_AGENT, AGENT)
+            .body(Empty::<Bytes>::new())
+    };
+    let request = get(format!("http://{address}{path}"))?;
+    let mut response = https::client(None).request(request).await?;
+    if is_redirect_to_https(&response, name, &path) {
+        let tls = tokio::task::spawn_blocking(https::trusting_system).await??;
+        let request = get(format!("https://{name}{path}"))?;
+        response = https::client(Some(tls)).request(request).await?;
+    }
     ensure!(
         response.status().is_success(),
         "status {}",
@@ -132,4 +146,36 @@ async fn fetch(address: SocketAddr, name: &str, thumbprint: &str) -> anyhow::Res
         .map(|body| body.to_bytes())
         .filter(|body| *body == format!("{token}.{thumbprint}"));
     body.map(drop).context("another server responds")
+}
+
+fn is_redirect_to_https<B>(response: &Response<B>, name: &str, path: &str) -> bool {
+    let location = response.headers().get(LOCATION);
+    let location = location.and_then(|location| location.to_str().ok());
+    let is_same = |port: &str| {
+        location.is_some_and(|url| url.eq_ignore_ascii_case(&format!("https://{name}{port}{path}")))
+    };
+    response.status().is_redirection() && (is_same("") || is_same(":443"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_redirect_to_the_same_url_with_https_is_followed() {
+        for (status, location, is_followed) in [
+            (301, "https://a.test/x", true),
+            (308, "https://A.test:443/x", true),
+            (200, "https://a.test/x", false),
+            (301, "http://a.test/x", false),
+            (301, "https://a.test:8443/x", false),
+            (301, "https://a.test.b.test/x", false),
+            (301, "https://a.test/login", false),
+        ] {
+            let response = Response::builder().status::<u16>(status);
+            let response = response.header(LOCATION, location).body(()).unwrap();
+            let followed = is_redirect_to_https(&response, "a.test", "/x");
+            assert_eq!(followed, is_followed, "{status} {location}");
+        }
+    }
 }
