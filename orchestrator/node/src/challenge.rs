@@ -72,7 +72,7 @@ fn respond(config: &ProxyConfig, path: &str) -> Response<String> {
         Some(body) => (StatusCode::OK, body),
         None if path == ENCODED_SLASH_PATH => (
             StatusCode::BAD_REQUEST,
-            "400 encoded slash in the path\n".to_owned(),
+            "400 ambiguous spelling of the path\n".to_owned(),
         ),
         None => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
     };

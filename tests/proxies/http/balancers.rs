@@ -11,6 +11,8 @@ use super::{OK, create, enable, in_lab, orchctl, responds, responds_at};
 /// The only visitor in the allowlist. The balancer's own address is in it too.
 const FRIEND: &str = "127.0.0.2";
 const STRANGER: &str = "127.0.0.3";
+/// The public address that the imitation of Google's balancer appends, and never connects from.
+const GOOGLES_ADDRESS: &str = "198.51.100.7";
 
 #[test]
 fn allowlists_and_rate_limits_see_the_visitor_behind_a_balancer() -> Result<()> {
@@ -25,11 +27,17 @@ fn allowlists_and_rate_limits_see_the_visitor_behind_a_balancer() -> Result<()> 
             .env("PEM", pem)
             .env("NODE", lab::address(1))
             .background()?;
-        enable(stage, &format!("--balancer {balancer} --balancer-http"))?;
+        let flags = format!("--balancer {balancer},{GOOGLES_ADDRESS} --balancer-http");
+        let refusal = stage.refused(stage.host(1)?, &format!("http enable {flags}"))?;
+        stage.says("it needs a protocol", &refusal, &["--balancer-protocol"])?;
+        enable(stage, &format!("{flags} --balancer-protocol headers"))?;
         deploy(stage)?;
 
-        sees_visitors(stage, 8001)?;
-        sees_visitors(stage, 8002)?;
+        sees_visitors(stage, 8001, "once")?;
+        sees_visitors(stage, 8002, "once")?;
+        sees_visitors(stage, 8006, "google")?;
+        sees_visitors(stage, 8008, "azure")?;
+        azure_needs_its_rewrite_rule(stage)?;
         let plain = visit(8003, FRIEND, "http://shop.test")?;
         stage.says(
             "plain visitors are redirected",
@@ -57,15 +65,16 @@ fn allowlists_and_rate_limits_see_the_visitor_behind_a_balancer() -> Result<()> 
             stage,
             "http enable --balancer-protocol proxy --arg=--accesslog",
         )?;
-        sees_visitors(stage, 8004)?;
-        sees_visitors(stage, 8005)?;
+        sees_visitors(stage, 8004, "once")?;
+        sees_visitors(stage, 8005, "once")?;
         responds_at(stage, &direct, "-m 2 http://shop.test", &["curl: ("])?;
         responds(stage, "http://any/orch-ping", &["HTTP/1.1 200"])?;
-        warns_of_risks(stage)
+        names_risks(stage)
     })
 }
 
 fn deploy(stage: &Stage) -> Result<()> {
+    let once = "rateLimit average=1 burst=1 period=1h";
     let mut labels = vec!["-l orch.http.3000.hosts=shop.test".to_owned()];
     for (name, definition) in [
         (
@@ -76,7 +85,9 @@ fn deploy(stage: &Stage) -> Result<()> {
             "direct",
             format!("ipAllowList sourceRange={}", lab::client_address6()),
         ),
-        ("once", "rateLimit average=1 burst=1 period=1h".to_owned()),
+        ("once", once.to_owned()),
+        ("google", once.to_owned()),
+        ("azure", once.to_owned()),
     ] {
         orchctl(stage, &format!("http middleware set {name} {definition}"))?;
         labels.push(format!("-l orch.http.3000.{name}.hosts=shop.test/{name}"));
@@ -97,14 +108,15 @@ fn visit(port: u16, visitor: &str, url: &str) -> Result<String> {
         .ok()
 }
 
-fn sees_visitors(stage: &Stage, port: u16) -> Result<()> {
+/// `limited` is a path whose rate limit no earlier visit has used up.
+fn sees_visitors(stage: &Stage, port: u16, limited: &str) -> Result<()> {
     for (visitor, path, wanted) in [
         (FRIEND, "lan", r#""x-forwarded-proto":"https""#),
         (STRANGER, "lan", "HTTP/1.1 403"),
         (STRANGER, "lan%2Fx", "HTTP/1.1 400"),
-        (FRIEND, "once", "HTTP/1.1 200"),
-        (FRIEND, "once", "HTTP/1.1 429"),
-        (STRANGER, "once", "HTTP/1.1 200"),
+        (FRIEND, limited, "HTTP/1.1 200"),
+        (FRIEND, limited, "HTTP/1.1 429"),
+        (STRANGER, limited, "HTTP/1.1 200"),
     ] {
         let response = visit(port, visitor, &format!("https://shop.test/{path}"))?;
         let claim = format!("{visitor} gets {wanted} for /{path} through port {port}");
@@ -113,19 +125,36 @@ fn sees_visitors(stage: &Stage, port: u16) -> Result<()> {
     Ok(())
 }
 
-fn warns_of_risks(stage: &Stage) -> Result<()> {
-    orchctl(
-        stage,
-        "http middleware set sso forwardAuth address=http://127.0.0.1:1",
-    )?;
+/// With the visitor's port in the header, an allowlist works, but each connection has its own rate
+/// limit. The guide says so.
+fn azure_needs_its_rewrite_rule(stage: &Stage) -> Result<()> {
+    for (visitor, path, wanted) in [
+        (FRIEND, "lan", "HTTP/1.1 200"),
+        (STRANGER, "lan", "HTTP/1.1 403"),
+        (FRIEND, "azure", "HTTP/1.1 200"),
+        (FRIEND, "azure", "HTTP/1.1 200"),
+    ] {
+        let response = visit(8007, visitor, &format!("https://shop.test/{path}"))?;
+        let claim = format!("{visitor} gets {wanted} for /{path} with its port in the header");
+        stage.holds(&claim, contains(&response, &[wanted]))?;
+    }
+    Ok(())
+}
+
+fn names_risks(stage: &Stage) -> Result<()> {
+    let sso = "http middleware set sso forwardAuth address=http://127.0.0.1:1";
+    orchctl(stage, sso)?;
     let words = format!(
         "http enable -d --balancer {}/24 --balancer-protocol headers --arg=",
         lab::address(0)
     );
+    let refusal = stage.refused(stage.host(1)?, &words)?;
+    stage.says("it refuses", &refusal, &["middleware sso"])?;
+    orchctl(stage, &format!("{sso} trustForwardHeader=true"))?;
     let output = lab::orchctl(stage.host(1)?).words(&words).output()?.shown();
     stage.says(
         "it warns",
         &output,
-        &["includes the node", "middleware sso", "flag --accesslog"],
+        &["includes the node", "flag --accesslog"],
     )
 }

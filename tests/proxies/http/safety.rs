@@ -79,6 +79,7 @@ fn guarded_paths(stage: &Stage) -> Result<()> {
         orchctl(stage, &format!("http middleware set {definition}"))?;
     }
     let labels = "-l orch.http.3000.hosts=shop.test,open.lab.test,www.lab.test \
+        -l orch.http.3000.open.hosts=open.lab.test/admin,www.lab.test/admin \
         -l orch.http.3000.middlewares=no-www \
         -l orch.http.3000.admin.hosts=shop.test/admin -l orch.http.3000.admin.middlewares=login";
     create(stage, "web", labels)?;
@@ -88,6 +89,12 @@ fn guarded_paths(stage: &Stage) -> Result<()> {
         ("https://shop.test/%61dmin", "HTTP/2 401"),
         ("https://shop.test/admin%2Fx", "HTTP/2 400"),
         ("https://shop.test/a/..%2fadmin", "HTTP/2 400"),
+        ("https://shop.test/%2Fadmin", "HTTP/2 400"),
+        ("https://shop.test/Admin/x", "HTTP/2 400"),
+        ("https://shop.test/admin;a/x", "HTTP/2 400"),
+        ("https://shop.test/administrator", OK),
+        ("https://shop.test/admin/queues/%2F", "HTTP/2 401"),
+        ("https://shop.test/a%2Fb", r#""path":"/a%2Fb""#),
         ("https://open.lab.test/a%2Fb", r#""path":"/a%2Fb""#),
         ("https://WWW.lab.test/a", "location: https://lab.test/a"),
     ] {

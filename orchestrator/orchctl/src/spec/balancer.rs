@@ -7,6 +7,9 @@ use orch_common::labels::http::{BALANCER, BALANCER_HTTP, BALANCER_PROTOCOL};
 use crate::args::BalancerFlags;
 
 const PORT_80_ALLOWLIST: &str = "orch.endpoint.publish.80/tcp.allow";
+/// A balancer that reuses connections must close an idle one before the proxy does, or visitors get
+/// a 502. Google's keep theirs for 600 s, and Traefik's default is 180 s.
+const IDLE_TIMEOUT: &str = "620s";
 
 /// Changes the labels. Each setting stays unless a flag names it.
 pub fn apply(spec: &mut ServiceSpec, flags: &BalancerFlags) -> Result<()> {
@@ -44,8 +47,7 @@ pub fn apply(spec: &mut ServiceSpec, flags: &BalancerFlags) -> Result<()> {
 
 /// The settings in force, some of which an earlier command may have made.
 pub fn describe(spec: &ServiceSpec) -> Option<String> {
-    ranges(spec)?;
-    let protocol = label(spec, BALANCER_PROTOCOL).unwrap_or("headers");
+    let protocol = label(spec, BALANCER_PROTOCOL)?;
     Some(format!(
         "The balancer's settings are now --balancer-protocol={protocol} --balancer-http={}",
         sends_plain_http(spec)
@@ -78,6 +80,18 @@ pub fn traefik_flags(spec: &ServiceSpec, read_timeout: &str) -> Vec<String> {
     flags
 }
 
+/// The Traefik flags for a balancer with its own connections. Unlike the others, they are only
+/// defaults.
+pub fn idle_flags(spec: &ServiceSpec) -> Vec<String> {
+    if ranges(spec).is_none() || uses_proxy_protocol(spec) {
+        return Vec::new();
+    }
+    let flag = |name| {
+        format!("--entryPoints.{name}.transport.respondingTimeouts.idleTimeout={IDLE_TIMEOUT}")
+    };
+    Vec::from(["web", "websecure"].map(flag))
+}
+
 /// With the PROXY protocol, routers cannot tell the balancer's requests from direct ones. So if
 /// port 80 serves routes, it is closed to everybody else.
 fn allowlist(spec: &ServiceSpec) -> Option<String> {
@@ -86,7 +100,7 @@ fn allowlist(spec: &ServiceSpec) -> Option<String> {
 }
 
 /// Whether the balancer passes the visitor's address on by the PROXY protocol.
-pub fn uses_proxy_protocol(spec: &ServiceSpec) -> bool {
+fn uses_proxy_protocol(spec: &ServiceSpec) -> bool {
     label(spec, BALANCER_PROTOCOL) == Some("proxy")
 }
 

@@ -234,6 +234,7 @@ fn own_flags(spec: &ServiceSpec, additional: &[String]) -> Vec<String> {
     flags.extend(FLAGS.into_iter().chain(PING).map(str::to_owned));
     flags.push(format!("{READ_TIMEOUT}={timeout}"));
     flags.extend(balancer::traefik_flags(spec, timeout));
+    flags.extend(balancer::idle_flags(spec));
     flags.extend(metrics_flags(additional));
     flags.extend(label_network(spec).into_iter().flat_map(label_flags));
     flags
@@ -247,9 +248,12 @@ fn set_flags(spec: &mut ServiceSpec, additional: &[String]) {
     spec.task_template.container_spec.args = flags;
 }
 
-/// Turns on the metrics of routes in a proxy that an older release has created.
-pub fn enable_metrics(spec: &mut ServiceSpec) {
+/// Adds the flags that a proxy lacks because an older release has created it.
+pub fn add_new_flags(spec: &mut ServiceSpec) {
+    let mut idle = balancer::idle_flags(spec);
     let flags = &mut spec.task_template.container_spec.args;
+    idle.retain(|flag| !has_flag(flags, flag));
+    flags.extend(idle);
     flags.extend(metrics_flags(flags));
 }
 

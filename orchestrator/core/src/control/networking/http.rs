@@ -9,7 +9,7 @@ use super::network::create_network;
 use crate::base::ids::NetworkId;
 use crate::control::ControlError;
 use crate::networking::allocate;
-use crate::networking::http::{certificates, routes};
+use crate::networking::http::{bypasses, certificates, routes};
 use crate::objects::http::certificate::Issuer;
 use crate::objects::http::middleware::Middleware;
 use crate::objects::http::settings::AcmeSettings;
@@ -84,7 +84,8 @@ pub(crate) fn run(tx: &mut Tx<'_>, command: HttpCommand) -> Result<(), ControlEr
         }
         HttpCommand::Disable => settings.network = None,
         HttpCommand::SetMiddleware { name, middleware } => {
-            set_middleware(&mut settings, name, middleware)?
+            set_middleware(&mut settings, name, middleware)?;
+            bypasses::check_middlewares(tx, &settings.middlewares)?;
         }
         HttpCommand::RemoveMiddleware(name) => remove_middleware(tx, &mut settings, name)?,
         HttpCommand::SetCertificate { name, issuer } => set_certificate(tx, name, issuer)?,

@@ -22,6 +22,7 @@ pub fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), ControlErr
     )?;
     allocate::check_ports(state, existing.map(|service| &service.id), spec)?;
     http::routes::check(state, spec)?;
+    http::bypasses::check(state, spec)?;
     check_platform(state, &spec.task.container)?;
     let task = &spec.task;
     let options = task.container.options();

@@ -3,7 +3,9 @@
 //! [`routes`] reads the labels of all services, [`certificates`] and [`renewal`] decide for the
 //! leader, [`proxy`] is what a proxy's node is told, [`traefik`] renders that, and [`status`]
 //! explains it to users. [`traffic`] counts the responses, and [`names`] follows the DNS records.
+//! `bypasses` finds the ways around a route's login.
 
+pub(crate) mod bypasses;
 pub mod certificates;
 mod middlewares;
 pub mod names;

@@ -106,7 +106,7 @@ impl ProxyConfig {
 /// Where a CA asks for the response to its challenge.
 pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
-/// Where the proxy sends a request with an encoded slash, for its node to refuse it.
+/// Where the proxy sends another spelling of a guarded path, for its node to refuse it.
 pub const ENCODED_SLASH_PATH: &str = "/orch-encoded-slash";
 
 impl Whole for Option<Gateway> {}

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::bypasses;
 use crate::base::refusal::ControlError;
 use crate::objects::options::http::{
     HttpPort, Location, PREFIX, PROXY, group_prefix, traefik_labels,
@@ -81,6 +82,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), ControlErro
     check_names(state, spec).map_err(ControlError::FailedPrecondition)?;
     check_middlewares(state, spec).map_err(ControlError::FailedPrecondition)?;
     check_network(state, spec).map_err(ControlError::InvalidArgument)?;
+    bypasses::check_new(state, spec)?;
     match state.follows_traefik_labels() {
         true => check_traefik_labels(spec).map_err(ControlError::InvalidArgument),
         false => Ok(()),
@@ -198,7 +200,7 @@ pub(crate) fn check_traefik_labels(spec: &ServiceSpec) -> Result<(), String> {
     Ok(())
 }
 
-/// Warnings about routes that get no requests.
+/// Warnings about routes that get no requests, and about bypasses that are too old to be refused.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     if spec.options().http.is_empty() {
         return Vec::new();
@@ -215,27 +217,7 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
             format!("service {holder} has {location} too: the older service gets its requests")
         })
     });
-    shadowed.chain(bypasses(spec)).collect()
-}
-
-/// Warnings about published ports that lead past the middlewares of a route.
-fn bypasses(spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    spec.endpoint.ports.iter().filter_map(|port| {
-        let middleware = spec
-            .options()
-            .http
-            .get(&port.target)?
-            .middlewares()
-            .next()?;
-        let addresses = spec.options().endpoint.addresses(port);
-        addresses.contains(&None).then(|| {
-            format!(
-                "port {} of service {} is published too, and clients that use that skip the \
-                 middleware {middleware}",
-                port.target, spec.name
-            )
-        })
-    })
+    shadowed.chain(bypasses::of(state, spec)).collect()
 }
 
 /// Warnings about `traefik.*` labels that the proxy reads, but cannot serve.

@@ -9,6 +9,7 @@ use imbl::OrdMap;
 use orch_common::labels::http::METRICS_FLAG;
 use serde_json::{Value, json};
 
+use super::bypasses::is_guard;
 use super::middlewares::Middlewares;
 use super::proxy::{CHALLENGE_PATH, ENCODED_SLASH_PATH, ProxyConfig, ProxyRoute};
 use super::routes::MAX_LABEL_PRIORITY;
@@ -104,6 +105,7 @@ pub fn render(
     for (name, entry) in middlewares.entries() {
         http["middlewares"][name] = entry.clone();
     }
+    let mut by_host = BTreeMap::<&HostName, Vec<&ProxyRoute>>::new();
     for route in config.routes.values() {
         let address = SocketAddr::new(node.ip(), route.gateway_port);
         let service = add_service(
@@ -114,14 +116,15 @@ pub fn render(
         );
         add_routers(&mut http, route, &service, &middlewares);
         let host = &route.location.host;
-        if !route.location.path.is_empty() && !route.middlewares.is_empty() {
-            refuse_encoded_slashes(&mut http, host);
-        }
+        by_host.entry(host).or_default().push(route);
         if !config.routes.contains_key(host.as_str()) {
             // The name's other paths get a 404, and are not left to other providers.
             http["routers"][router_name(host.as_str())] =
                 router(&host_rule(host), priority(host), NODE);
         }
+    }
+    for (host, routes) in by_host {
+        refuse_other_spellings(&mut http, config, host, &routes);
     }
     if let Some(balancer) = &setup.balancer {
         add_balancer(&mut http, balancer);
@@ -222,11 +225,45 @@ fn add_routers(http: &mut Value, route: &ProxyRoute, service: &str, middlewares:
     add(name, &rule, priority, direct);
 }
 
-/// `/admin%2Fx` does not match `/admin`, but many applications decode it. Traefik's middleware for
-/// this is too new: an older image would ignore the whole file.
-fn refuse_encoded_slashes(http: &mut Value, host: &HostName) {
+/// `/admin%2Fx`, `/Admin`, `/admin;a/x` and `/a/..%2Fadmin` do not match `/admin`, but many
+/// applications read them so. Other encoded slashes pass, because some APIs need them.
+fn refuse_other_spellings(
+    http: &mut Value,
+    config: &ProxyConfig,
+    host: &HostName,
+    routes: &[&ProxyRoute],
+) {
     const REFUSE: &str = "orch-encoded-slash";
-    let rule = format!("{} && PathRegexp(`%2[Ff]`)", host_rule(host));
+    /// What an application may take for the end of a segment.
+    const GAP: &str = "(/|%2f|;[^/]*|%3b[^/]*)";
+    let is_guarded = |route: &ProxyRoute| {
+        let mut names = route.middlewares.iter();
+        names.any(|name| is_guard(&config.middlewares, name))
+    };
+    if !routes.iter().any(|route| is_guarded(route))
+        || routes.iter().all(|route| route.location.path.is_empty())
+    {
+        return;
+    }
+    let pattern = |path: &str| path.replace('.', "\\.");
+    let mut rules = vec![format!(
+        "PathRegexp(`(?i)(/|%2f)(\\.|%2e)(\\.|%2e)?({GAP}|$)`)"
+    )];
+    for route in routes {
+        let path = route.location.path.to_lowercase();
+        if path.is_empty() || !is_guarded(route) {
+            continue;
+        }
+        // Another route may differ only in its case.
+        let exact = routes.iter().map(|route| route.location.path.as_str());
+        let exact = exact.filter(|exact| exact.to_lowercase().starts_with(&path));
+        rules.push(format!(
+            "(PathRegexp(`(?i)^{}({GAP}|$)`) && !PathRegexp(`^({})(/|$)`))",
+            pattern(&path).replace('/', &format!("{GAP}+")),
+            Vec::from_iter(exact.map(pattern)).join("|")
+        ));
+    }
+    let rule = format!("{} && ({})", host_rule(host), rules.join(" || "));
     let mut entry = router(&rule, priority(host) + ABOVE_PATHS, NODE);
     entry["middlewares"] = json!([REFUSE]);
     http["routers"][format!("{REFUSE}-{host}")] = entry;

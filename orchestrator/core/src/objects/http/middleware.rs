@@ -14,6 +14,13 @@ use serde_json::{Value, json};
 const MAX_BYTES: usize = 16 << 10;
 /// How the password hashes begin that Traefik can check.
 const HASHES: [&str; 7] = ["$2y$", "$2b$", "$2a$", "$2x$", "$apr1$", "$1$", "{SHA}"];
+const GUARDS: [&str; 5] = [
+    "basicAuth",
+    "forwardAuth",
+    "inFlightReq",
+    "ipAllowList",
+    "rateLimit",
+];
 
 /// The type of an option.
 #[derive(Clone, Copy, PartialEq)]
@@ -168,6 +175,11 @@ impl Middleware {
     /// Traefik's name of its kind.
     pub fn kind(&self) -> &str {
         &self.kind
+    }
+
+    /// Whether it decides who gets through, or how often.
+    pub fn is_guard(&self) -> bool {
+        GUARDS.contains(&self.kind.as_str())
     }
 
     /// Its options, by their paths with dots.

@@ -109,7 +109,7 @@ pub struct BalancerFlags {
     /// checks at /orch-ping. The list replaces the previous one
     #[arg(long, value_name = "CIDR,...", value_parser = parse_ranges)]
     pub balancer: Vec<String>,
-    /// How it names the visitor: in X-Forwarded-For, or by the PROXY protocol [default: headers]
+    /// How it names the visitor: in X-Forwarded-For, or by the PROXY protocol. Required once
     #[arg(long, value_name = "PROTOCOL", value_parser = ["headers", "proxy"])]
     pub balancer_protocol: Option<String>,
     /// It terminates TLS, and sends plain HTTP to port 80

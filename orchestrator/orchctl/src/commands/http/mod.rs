@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use orch_api_types::orch::{
     Certificate, CertificateSpec, HttpCa, HttpRotation, HttpRoute, MiddlewareSpec,
 };
+pub use proxy::refresh_proxy;
 use serde::de::DeserializeOwned;
 
 use crate::args::{CertificateCommand, HttpCommand, MiddlewareCommand, NameListFlags};

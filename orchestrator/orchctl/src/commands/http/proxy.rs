@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use orch_api_types::orch::{AcmeSpec, Http, HttpSpec, Middleware};
+use orch_api_types::orch::{AcmeSpec, Http, HttpSpec};
 use orch_api_types::{ServiceSpec, edit};
 use orch_common::labels::http::NAME;
 use orch_stack_file::Source;
@@ -16,7 +16,7 @@ use crate::commands::service::{self, Fetched};
 use crate::commands::{ports, warn};
 use crate::model::{Created, Network, Node};
 use crate::output;
-use crate::progress::Wish;
+use crate::progress::{self, Wish};
 use crate::spec::{balancer, proxy, with_tag};
 
 /// Nothing changes until the service and the settings have passed all checks.
@@ -31,7 +31,7 @@ pub async fn enable(client: &Client, args: &HttpEnable) -> Result<()> {
     );
     let followed = proxy::follows_labels(&spec);
     apply_flags(client, args, &mut spec).await?;
-    proxy::enable_metrics(&mut spec);
+    proxy::add_new_flags(&mut spec);
     let follows = proxy::follows_labels(&spec);
     let image = &mut spec.task_template.container_spec.image;
     if let Some(typed) = &args.image {
@@ -64,6 +64,62 @@ pub async fn enable(client: &Client, args: &HttpEnable) -> Result<()> {
         output::diagnostic("The proxy no longer follows traefik.* labels: see --traefik-labels");
     }
     Ok(())
+}
+
+/// Brings a deployed proxy up to date, and keeps its settings: it gets this release's flags, IPv6
+/// in its network, and the image that its tag names now. A proxy that has all of them stays.
+pub async fn refresh_proxy(client: &Client) -> Result<()> {
+    let before: Http = client.get_orch("/http").json().await?;
+    let found = find_service(client).await?;
+    let Some((deployed, mut spec)) =
+        found.filter(|(_, spec)| before.enabled && proxy::is_proxy(spec))
+    else {
+        return Ok(());
+    };
+    post_settings(client, AcmeSpec::default(), before.traefik_labels).await?;
+    let settings: Http = client.get_orch("/http").json().await?;
+    if settings.needs_new_tasks {
+        spec.task_template.force_update += 1;
+    }
+    proxy::add_new_flags(&mut spec);
+    let image = &mut spec.task_template.container_spec.image;
+    let tag = moved_tag(client, image).await;
+    if let Some(tag) = &tag {
+        image.clone_from(tag);
+    }
+    let changed = edited(&deployed, spec)?;
+    if changed == deployed.spec {
+        return Ok(());
+    }
+    output::line("Updating the HTTP proxy, one node at a time")?;
+    let wish = service::post(client, &deployed, &changed, tag.is_some(), None).await?;
+    progress::follow(client, &deployed.id, wish, true).await
+}
+
+/// The tag of a pinned image, if its registry says that it names another image now.
+async fn moved_tag(client: &Client, image: &str) -> Option<String> {
+    let (name, pinned) = image.split_once('@')?;
+    if !name.rsplit('/').next()?.contains(':') {
+        return None;
+    }
+    let digest = digest_of(client, name).await?;
+    (digest != pinned).then(|| name.to_owned())
+}
+
+async fn digest_of(client: &Client, image: &str) -> Option<String> {
+    let call = client.get(&format!("/distribution/{image}/json"));
+    let found: Value = call.json().await.ok()?;
+    found["Descriptor"]["digest"].as_str().map(str::to_owned)
+}
+
+/// The JSON of a service with another spec.
+fn edited(deployed: &Fetched, spec: ServiceSpec) -> Result<Value> {
+    let mut changed = deployed.spec.clone();
+    edit(&mut changed, |old: &mut ServiceSpec| {
+        *old = spec;
+        anyhow::Ok(())
+    })?;
+    Ok(changed)
 }
 
 fn warnings(settings: &Http) -> Vec<String> {
@@ -178,13 +234,13 @@ async fn apply_flags(client: &Client, args: &HttpEnable, spec: &mut ServiceSpec)
         || front.balancer_http.is_some();
     if is_changed && let Some(settings) = balancer::describe(spec) {
         output::diagnostic(&settings);
-        warn(&balancer_warnings(client, spec).await?);
+        warn(balancer_warning(client, spec).await?.as_slice());
     }
     Ok(())
 }
 
-/// Ways in which a client could still pass as somebody else.
-async fn balancer_warnings(client: &Client, spec: &ServiceSpec) -> Result<Vec<String>> {
+/// A cloud's balancer may have no narrower range than the nodes' own.
+async fn balancer_warning(client: &Client, spec: &ServiceSpec) -> Result<Option<String>> {
     let list = balancer::ranges(spec).unwrap_or_default();
     let ranges = Vec::from_iter(list.split(',').filter_map(orch_units::parse_range));
     let nodes: Vec<Node> = client.get("/nodes").json().await?;
@@ -192,28 +248,9 @@ async fn balancer_warnings(client: &Client, spec: &ServiceSpec) -> Result<Vec<St
         .iter()
         .filter_map(|node| node.status.addr.parse::<IpAddr>().ok());
     let trusted = addresses.find(|address| ranges.iter().any(|range| range.contains(address)));
-    let mut warnings = Vec::from_iter(trusted.map(|address| {
+    Ok(trusted.map(|address| {
         format!("warning: --balancer includes the node {address}, so tasks can claim any address")
-    }));
-    if balancer::uses_proxy_protocol(spec) {
-        return Ok(warnings);
-    }
-    let middlewares: Vec<Middleware> = client.get_orch("/http/middlewares").json().await?;
-    for Middleware {
-        name,
-        kind,
-        options,
-        ..
-    } in middlewares
-    {
-        if kind == "forwardAuth" && !options.iter().any(|key| key == "trustForwardHeader") {
-            warnings.push(format!(
-                "warning: with forwarded headers, the login server of middleware {name} sees the \
-                 balancer's address for every visitor, unless it has trustForwardHeader=true"
-            ));
-        }
-    }
-    Ok(warnings)
+    }))
 }
 
 async fn check(client: &Client, mut draft: ServiceSpec) -> Result<()> {
@@ -256,11 +293,7 @@ async fn update(
     if !resolve {
         *image = old;
     }
-    let mut changed = deployed.spec.clone();
-    edit(&mut changed, |old: &mut ServiceSpec| {
-        *old = spec;
-        anyhow::Ok(())
-    })?;
+    let changed = edited(deployed, spec)?;
     if resolve || auth.is_some() || changed != deployed.spec {
         return service::post(client, deployed, &changed, resolve, auth).await;
     }
@@ -276,7 +309,5 @@ async fn is_other_image(client: &Client, deployed: &str, typed: &str) -> bool {
     if typed != name.unwrap_or(deployed) {
         return typed != deployed;
     }
-    let call = client.get(&format!("/distribution/{typed}/json"));
-    let found: Value = call.json().await.unwrap_or_default();
-    found["Descriptor"]["digest"].as_str() != digest
+    digest_of(client, typed).await.as_deref() != digest
 }

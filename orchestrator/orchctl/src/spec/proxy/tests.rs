@@ -38,8 +38,8 @@ fn metrics_are_added_once_and_leave_the_users_own_where_they_are() {
     ] {
         let mut spec = new();
         spec.task_template.container_spec.args = vec![own.to_owned()];
-        enable_metrics(&mut spec);
-        enable_metrics(&mut spec);
+        add_new_flags(&mut spec);
+        add_new_flags(&mut spec);
         assert_eq!(
             spec.task_template.container_spec.args.len(),
             1 + added,
@@ -161,4 +161,27 @@ fn balancer_supersedes_hand_made_flags_outlasts_a_list_and_leaves_nothing_behind
         let error = enable(&mut spec, words).unwrap_err().to_string();
         assert!(error.contains(refusal), "{error}");
     }
+}
+
+#[test]
+fn proxy_outlasts_the_idle_connections_of_a_balancer_with_headers() {
+    let timeouts = |spec: &ServiceSpec| {
+        let flags = spec.task_template.container_spec.args.iter();
+        let times = flags.filter_map(|flag| Some(flag.split_once("idleTimeout=")?.1));
+        Vec::from_iter(times).join(" ")
+    };
+    let mut spec = new();
+    enable(&mut spec, "--balancer 10.0.0.1 --balancer-protocol proxy").unwrap();
+    assert_eq!(timeouts(&spec), "");
+    enable(&mut spec, "--balancer-protocol headers").unwrap();
+    assert_eq!(timeouts(&spec), "620s 620s");
+    let flags = &mut spec.task_template.container_spec.args;
+    flags.retain(|flag| !flag.contains("idleTimeout"));
+    add_new_flags(&mut spec);
+    add_new_flags(&mut spec);
+    assert_eq!(timeouts(&spec), "620s 620s");
+    let own = "--arg-add=--entryPoints.websecure.transport.respondingTimeouts.idleTimeout=1h";
+    enable(&mut spec, own).unwrap();
+    enable(&mut spec, "--balancer 10.0.0.2").unwrap();
+    assert_eq!(timeouts(&spec), "620s 1h");
 }

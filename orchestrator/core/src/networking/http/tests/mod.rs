@@ -1,5 +1,6 @@
 //! Routes and certificates, from commands to what nodes get.
 
+mod bypasses;
 mod certificates;
 mod protection;
 mod visitors;

@@ -91,7 +91,7 @@ fn ipv4_only_network_is_a_problem_until_enabling_and_new_tasks_repair_it() {
 }
 
 #[test]
-fn only_a_name_with_a_protected_path_refuses_encoded_slashes() {
+fn only_a_name_with_a_guard_and_a_path_refuses_other_spellings() {
     let mut scene = Scene::new();
     let options = [("users", "ann:$1$hash"), ("headerField", "X-Who")];
     let options = BTreeMap::from(options.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -110,6 +110,13 @@ fn only_a_name_with_a_protected_path_refuses_encoded_slashes() {
     let names = routers.as_object().unwrap().keys();
     let guarded = names.filter_map(|name| name.strip_prefix("orch-encoded-slash-"));
     assert_eq!(Vec::from_iter(guarded), ["a.test"]);
+    let rule = routers["orch-encoded-slash-a.test"]["rule"]
+        .as_str()
+        .unwrap();
+    assert!(
+        rule.ends_with("&& !PathRegexp(`^(/admin)(/|$)`)))"),
+        "{rule}"
+    );
     assert_eq!(
         routers["route-a.test"]["middlewares"],
         json!(["orch-retry"])
