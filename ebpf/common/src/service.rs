@@ -171,6 +171,8 @@ impl Frontend {
     pub const HASH: u32 = 128;
     /// The service sleeps, or is about to: see [`crate::hold`].
     pub const HOLDS: u32 = 256;
+    /// With `SOURCES_ONLY`: nodes without a rule are accepted.
+    pub const SOURCES_NODES: u32 = 512;
 
     /// Whether a new client gets a backend, now or after waiting.
     #[inline(always)]

@@ -10,7 +10,8 @@ use orch_ebpf_common::{
 
 use crate::frames::{FROM_CLIENT, Link, reset, segment, syn, udp};
 use crate::world::{
-    CLIENT, HOST_MAC, LOCAL, NODE, OUTSIDE, PASS, REDIRECT, REMOTE, VIP, VNI, World, published, vip,
+    CLIENT, HOST_MAC, LOCAL, NODE, OTHER_NODE, OUTSIDE, PASS, REDIRECT, REMOTE, VIP, VNI, World,
+    published, vip,
 };
 
 const FROM_OUTSIDE: Link = Link([2; 6], [4; 6]);
@@ -212,6 +213,29 @@ fn published_port_denies_or_allows_clients_by_address_range() {
             assert_eq!(world.flows(), []);
         }
         assert_eq!(world.counters(5).refused, u64::from(!comes));
+    }
+}
+
+#[test]
+fn allowlist_with_the_nodes_accepts_a_node_and_no_other_unlisted_client() {
+    const ONLY: u32 = Frontend::SOURCES | Frontend::SOURCES_ONLY;
+    for (flags, client, comes) in [
+        (ONLY | Frontend::SOURCES_NODES, OTHER_NODE, true),
+        (ONLY | Frontend::SOURCES_NODES, OUTSIDE, false),
+        (ONLY, OTHER_NODE, false),
+    ] {
+        let mut world = World::new();
+        let options = Frontend {
+            flags,
+            ..Frontend::default()
+        };
+        world.serve_with(published(8080), 1, &BACKENDS, options);
+        let frame = syn(FROM_OUTSIDE, (client, 50000), NODE_SIDE);
+        if comes {
+            assert_eq!(world.run("uplink_ingress", &frame).0, REDIRECT);
+        } else {
+            world.assert_drop("uplink_ingress", &frame, DropReason::SourceDenied);
+        }
     }
 }
 

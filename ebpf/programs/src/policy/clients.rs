@@ -35,7 +35,8 @@ pub fn admit(
     if frontend.flags & Frontend::SOURCES != 0 {
         copy(&mut scratch.source.key.frontend, &scratch.frontend);
         copy(&mut scratch.source.key.client, &scratch.client);
-        if !accepts(scratch, frontend) {
+        scratch.lend();
+        if !is_listed(frontend.flags) {
             return Err(DropReason::SourceDenied);
         }
     }
@@ -66,14 +67,25 @@ pub fn is_in_doubt(scratch: &mut Scratch) -> bool {
     is_banned() || is_unlisted()
 }
 
-/// Whether the lists of a frontend accept the client in `scratch.source`.
+/// Whether the lists of a frontend with these flags accept the client in `scratch.source`.
 #[inline(always)]
-fn accepts(scratch: &mut Scratch, frontend: &Frontend) -> bool {
+fn accepts(scratch: &mut Scratch, flags: u32) -> bool {
     scratch.source.bits = SourceKey::FULL;
     match maps::source(&scratch.source) {
         Some(found) => found == SourceKey::ALLOW,
-        None => frontend.flags & Frontend::SOURCES_ONLY == 0,
+        None if flags & Frontend::SOURCES_ONLY == 0 => true,
+        None => flags & Frontend::SOURCES_NODES != 0 && is_node(&scratch.source.key.client),
     }
+}
+
+/// [`accepts`] in a stack frame of its own, because the caller's chain of calls is deep.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn is_listed(flags: u32) -> bool {
+    let Ok(scratch) = scratch() else {
+        return false;
+    };
+    accepts(scratch, flags)
 }
 
 /// Whether the lists of the port of the flow `scratch.forward` reject its client. This function and
@@ -97,7 +109,7 @@ extern "C" fn is_unlisted() -> bool {
     };
     copy(&mut port.client, client);
     maps::frontend(&port.frontend).is_some_and(|frontend| {
-        frontend.flags & Frontend::SOURCES != 0 && !accepts(scratch, frontend)
+        frontend.flags & Frontend::SOURCES != 0 && !accepts(scratch, frontend.flags)
     })
 }
 

@@ -139,11 +139,14 @@ impl Gateway {
 }
 
 /// Which clients a published port accepts. The longest prefix that contains a client's address
-/// decides. If there is none, the client is accepted only if `allow` is empty.
+/// decides. If there is none, the client is accepted only if `allow` is empty, or as a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Sources {
     /// Ranges whose clients are accepted, host bits zero.
     pub allow: BTreeSet<IpNet>,
+    /// Whether the nodes are accepted too, whichever addresses they have.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allows_nodes: bool,
     /// Ranges whose clients are refused, host bits zero.
     pub deny: BTreeSet<IpNet>,
     /// How fast each outside client may open connections.

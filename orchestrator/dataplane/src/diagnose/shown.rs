@@ -304,6 +304,7 @@ impl Shown for Frontend {
             (Self::DIRECT_RETURN, "dsr"),
             (Self::SOURCES, "sources"),
             (Self::SOURCES_ONLY, "sources-only"),
+            (Self::SOURCES_NODES, "sources-nodes"),
             (Self::RETIRED, "retired"),
             (Self::LEAST_CONNECTIONS, "least-connections"),
             (Self::ROUND_ROBIN, "round-robin"),

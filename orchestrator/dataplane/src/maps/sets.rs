@@ -78,6 +78,10 @@ pub(crate) fn options(pool: &Pool, is_published: bool, is_v4: bool) -> Frontend 
             | flag(by_table, Frontend::MAGLEV)
             | flag(is_published && pool.direct_return, Frontend::DIRECT_RETURN)
             | flag(is_published, sources)
+            | flag(
+                is_published && pool.sources.allows_nodes,
+                Frontend::SOURCES_NODES,
+            )
             | flag(pool.holds, Frontend::HOLDS)
             | flag(pool.retired, Frontend::RETIRED),
         affinity: pool.affinity.unwrap_or_default(),

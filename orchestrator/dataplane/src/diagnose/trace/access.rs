@@ -83,13 +83,13 @@ pub(super) fn ban(desired: &DesiredNetwork, client: IpAddr, now: Timestamp) -> O
 }
 
 /// Whether a published port accepts a client: the longest range that has its address decides.
-pub(super) fn admits(sources: &Sources, client: IpAddr) -> bool {
+pub(super) fn admits(sources: &Sources, client: IpAddr, is_node: bool) -> bool {
     let longest = |ranges: &std::collections::BTreeSet<IpNet>| {
         let holding = ranges.iter().filter(|range| range.contains(&client));
         holding.map(IpNet::prefix_len).max()
     };
     match (longest(&sources.allow), longest(&sources.deny)) {
-        (None, None) => sources.allow.is_empty(),
+        (None, None) => sources.allow.is_empty() || (sources.allows_nodes && is_node),
         (allowed, denied) => allowed > denied,
     }
 }

@@ -267,7 +267,9 @@ impl<'a> Decision<'a> {
             self.host.pool(&frontend)
         };
         let destination = self.packet.destination;
-        at(destination).or_else(|| at(Family::of(destination).unspecified()))
+        let at_public = || at(self.node).filter(|_| self.is_data_address(destination));
+        let at_all = || at(Family::of(destination).unspecified());
+        at_public().or_else(|| at(destination)).or_else(at_all)
     }
 
     /// A client of a published port. It needs permission for its address `client`, and the tasks
@@ -282,13 +284,13 @@ impl<'a> Decision<'a> {
             "the port is published for service {}",
             pool.service
         ));
-        if !admits(&pool.sources, client) {
-            let step = format!("it does not allow the client {client}");
-            return self.drop(step, DropReason::SourceDenied);
-        }
         let is_node = self.is_local(client)
             || self.host.desired.peers.contains(&client)
             || self.host.desired.node_addresses.contains_key(&client);
+        if !admits(&pool.sources, client, is_node) {
+            let step = format!("it does not allow the client {client}");
+            return self.drop(step, DropReason::SourceDenied);
+        }
         let ban = access::ban(&self.host.desired, client, self.cluster.now);
         if let Some(range) = ban.filter(|_| self.entry == Entry::Uplink && !is_node) {
             return self.drop(format!("{range} is banned"), DropReason::Banned);

@@ -164,6 +164,7 @@ fn most_specific_source_range_decides_whether_a_client_is_allowed() {
         let pool = host.published.get_mut(&published()).unwrap();
         pool.sources = Sources {
             rate: None,
+            allows_nodes: false,
             allow: ["198.51.100.0/24".parse().unwrap()].into(),
             deny: ["198.51.100.128/25".parse().unwrap()].into(),
         };
