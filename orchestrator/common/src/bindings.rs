@@ -3,18 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 /// Each address takes a load balancing table on every node.
 const MAX_ENTRIES: usize = 16;
-/// Stands for all addresses of a host.
+/// Stands for all addresses of a host, for a port to which the user has given none.
 const ALL: &str = "*";
 
 /// Addresses of a host. `None` stands for all of them, and is never among others.
 pub type Addresses = BTreeSet<Option<IpAddr>>;
 
 /// The addresses by published port. Those under `None` apply to each port without an entry. The
-/// default publishes every port on all addresses.
+/// default publishes every port on all addresses. So do `0.0.0.0` and `::`, which are kept because
+/// they show that the user means it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bindings(BTreeMap<Option<u16>, Addresses>);
 
@@ -37,7 +38,7 @@ impl Bindings {
         let addresses = self.0.entry(published).or_default();
         addresses.insert(address.map(|address| address.to_canonical()));
         if addresses.contains(&None) {
-            addresses.retain(Option::is_none);
+            addresses.retain(means_all);
         }
     }
 
@@ -46,7 +47,7 @@ impl Bindings {
     pub fn simplified(self) -> Self {
         let distinct = BTreeSet::from_iter(self.0.values());
         match Vec::from_iter(distinct)[..] {
-            [only] if only.contains(&None) => Self::default(),
+            [only] if only.iter().all(Option::is_none) => Self::default(),
             [only] => Self([(None, only.clone())].into()),
             _ => self,
         }
@@ -54,6 +55,25 @@ impl Bindings {
 
     /// The addresses of a published port. If the label leaves it out, there are none.
     pub fn of(&self, published: Option<u16>) -> Addresses {
+        let listed = self.listed(published);
+        match listed.iter().any(means_all) {
+            true => [None].into(),
+            false => listed,
+        }
+    }
+
+    /// Whether the user has said at which addresses a port answers, be it all of them.
+    pub fn is_chosen(&self, published: Option<u16>) -> bool {
+        !self.listed(published).contains(&None)
+    }
+
+    /// Whether a port names `::`.
+    pub fn names_all_of_ipv6(&self, published: Option<u16>) -> bool {
+        let all = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
+        self.listed(published).contains(&Some(all))
+    }
+
+    fn listed(&self, published: Option<u16>) -> Addresses {
         if self.is_default() {
             return [None].into();
         }
@@ -86,6 +106,10 @@ impl fmt::Display for Bindings {
         });
         formatter.write_str(&Vec::from_iter(entries).join(","))
     }
+}
+
+fn means_all(address: &Option<IpAddr>) -> bool {
+    address.is_none_or(|address| address.is_unspecified())
 }
 
 fn parse_entry(text: &str) -> Option<(Option<u16>, Option<IpAddr>)> {
@@ -122,6 +146,21 @@ mod tests {
         assert_eq!(shown("127.0.0.1,*:81,[::1]:82", 82), "::1");
         assert_eq!(shown("127.0.0.1:81", 80), "", "it must not become public");
         assert_eq!(shown("127.0.0.1,*", 80), "*");
+    }
+
+    #[test]
+    fn unspecified_addresses_mean_all_and_are_the_users_choice() {
+        let text = "0.0.0.0:80,[::]:81,*:82,[::]:82,127.0.0.1:83";
+        let bindings = Bindings::parse(text).unwrap().simplified();
+        assert_eq!(bindings.to_string(), text);
+        let ports = [80, 81, 82, 83];
+        let all = ports.map(|port| shown(text, port));
+        assert_eq!(all, ["*", "*", "*", "127.0.0.1"]);
+        let chosen = ports.map(|port| bindings.is_chosen(Some(port)));
+        assert_eq!(chosen, [true, true, false, true]);
+        let of_ipv6 = ports.map(|port| bindings.names_all_of_ipv6(Some(port)));
+        assert_eq!(of_ipv6, [false, true, true, false]);
+        assert!(!Bindings::default().is_chosen(Some(80)));
     }
 
     #[test]

@@ -11,6 +11,8 @@ pub mod cluster {
     pub const ENCRYPT_NETWORKS: &str = "orch.encrypt-networks";
     /// The time zone of scheduled jobs that name none.
     pub const CRON_ZONE: &str = "orch.cron-zone";
+    /// Whether an admin has accepted that tasks bypass the nodes' rules for forwarded packets.
+    pub const BYPASS_FIREWALL: &str = "orch.bypass-firewall";
 }
 
 /// Labels of a node.
@@ -33,6 +35,22 @@ pub mod endpoint {
     pub const RETIRED: &str = "orch.endpoint.retired";
     /// The check that only the task passes which gets the service's clients.
     pub const PRIMARY: &str = "orch.endpoint.primary";
+}
+
+/// Options of a published port. Their labels begin with `orch.endpoint.publish.TARGET/PROTOCOL.`.
+pub mod port {
+    /// The host addresses that answer: see [`Bindings`](crate::bindings::Bindings).
+    pub const ADDRESS: &str = "address";
+    /// The allowlist.
+    pub const ALLOW: &str = "allow";
+    /// The allowlist that applies without [`ALLOW`]. orchctl has chosen it, and not the user.
+    pub const DEFAULT_ALLOW: &str = "default-allow";
+    /// In an allowlist: the private ranges and the nodes.
+    pub const PRIVATE: &str = "private";
+    /// Whether outside IPv6 clients reach tasks that have only IPv4.
+    pub const TRANSLATE_IPV6: &str = "translate-ipv6";
+    /// Whether the port may be one of sshd or orchd.
+    pub const TAKE_OVER: &str = "take-over";
 }
 
 /// Labels of a service's load balancing.

@@ -9,6 +9,7 @@ pub mod hook;
 pub mod host_path;
 pub mod image;
 pub mod labels;
+pub mod stores;
 pub mod text;
 
 pub use cause::{Cause, Problem, START_ATTEMPTS};

@@ -52,7 +52,9 @@ pub use devices::HOST_LINK;
 pub use devices::host_ranges::host_ranges;
 pub use devices::outside::visible_addresses;
 pub use devices::underlay::packet_bytes;
-pub use diagnose::doctor::{Check, Firewall, Purpose, Severity, docker_user, doctor, verify_ahead};
+pub use diagnose::doctor::{
+    Check, Firewall, Purpose, Severity, docker_user, doctor, forward_filters, verify_ahead,
+};
 pub use diagnose::events::{FlowDecision, FlowEvent, FlowEvents};
 pub use diagnose::flows::{FlowEntry, FlowExit, FlowOrigin, FlowState, FlowTables};
 pub use diagnose::inspect::{Difference, Inspection, MapContent};

@@ -14,7 +14,7 @@ use orch_core::networking::network::Family;
 use orch_core::objects::encryption::EncryptionReport;
 use orch_core::objects::floating::AddressReports;
 use orch_core::objects::node::{NodeDescription, TakenPort, TlsInfo};
-use orch_core::objects::{HostRanges, HostVolumes, Task};
+use orch_core::objects::{HostRanges, HostRules, HostVolumes, Task};
 use orch_proto::ca_client::CaClient;
 use orch_proto::dispatcher_client::DispatcherClient;
 use orch_proto::managers_client::ManagersClient;
@@ -22,8 +22,8 @@ use orch_proto::{
     AcknowledgeRequest, AttachRequest, CallBackRequest, DetachRequest, EnrollRequest,
     EnrollResponse, HeartbeatRequest, LeaveRequest, LogRequest, NameAttachmentRequest,
     RenewCertificateRequest, ReportAddressesRequest, ReportEncryptionRequest, ReportHostRequest,
-    ReportPortsRequest, ReportRangesRequest, ReportTasksRequest, ReportTlsRequest,
-    SyncAttachmentsRequest, WatchLogRequestsRequest,
+    ReportPortsRequest, ReportRangesRequest, ReportRulesRequest, ReportTasksRequest,
+    ReportTlsRequest, SyncAttachmentsRequest, WatchLogRequestsRequest,
 };
 use orchd_trust::pki::credentials::{Credentials, NodeKey};
 use orchd_trust::pki::tls;
@@ -195,6 +195,16 @@ impl ManagerClient {
             ports: wire::encode(taken)?,
         };
         self.call(request, |mut c, r| async move { c.report_ports(r).await })
+            .await
+            .map(drop)
+    }
+
+    /// Reports what new published ports must respect on this host.
+    pub async fn report_rules(&self, rules: &HostRules) -> Result<(), RpcError> {
+        let request = ReportRulesRequest {
+            rules: wire::encode(rules)?,
+        };
+        self.call(request, |mut c, r| async move { c.report_rules(r).await })
             .await
             .map(drop)
     }

@@ -6,12 +6,17 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
-use std::net::IpAddr;
-use std::path::Path;
+use std::net::{IpAddr, UdpSocket};
+use std::path::{Path, PathBuf};
 
 use orch_core::networking::network::Protocol;
 use orch_core::objects::node::TakenPort;
+use orch_core::objects::{HostRules, VitalPort};
 use orch_dataplane::socket_address;
+
+/// The kernel's tables of TCP sockets.
+const TCP: [&str; 2] = ["tcp", "tcp6"];
+const SSH_PORT: u16 = 22;
 
 /// A port that the cluster needs: at one address, or at every address if that is unspecified.
 pub type WantedPort = (Protocol, u16, IpAddr);
@@ -30,30 +35,92 @@ struct Listener {
 ///
 /// When procfs cannot be read.
 pub fn taken(wanted: &BTreeSet<WantedPort>) -> io::Result<BTreeSet<TakenPort>> {
-    let mut taken = BTreeSet::new();
-    for (protocol, tables) in [
-        (Protocol::Tcp, ["tcp", "tcp6"]),
-        (Protocol::Udp, ["udp", "udp6"]),
-    ] {
+    let held = held(wanted)?.into_iter();
+    let sockets = held.map(|((protocol, port, _), inode)| (protocol, port, inode));
+    let sockets = BTreeSet::from_iter(sockets).into_iter();
+    let taken = sockets.map(|(protocol, port, inode)| TakenPort {
+        protocol,
+        port,
+        holder: holder(inode),
+        is_kept: false,
+    });
+    Ok(taken.collect())
+}
+
+/// The wanted ports on which processes listen, each with the inode of a socket. Blocks.
+pub(crate) fn held(wanted: &BTreeSet<WantedPort>) -> io::Result<Vec<(WantedPort, u64)>> {
+    let mut held = Vec::new();
+    for (protocol, tables) in [(Protocol::Tcp, TCP), (Protocol::Udp, ["udp", "udp6"])] {
         if !wanted.iter().any(|(of, ..)| *of == protocol) {
             continue;
         }
         for table in tables {
             for listener in listeners(table)? {
                 let meets = |(of, port, address): &&WantedPort| {
-                    *of == protocol && *port == listener.port && overlap(*address, listener.address)
+                    (*of, *port) == (protocol, listener.port)
+                        && overlap(*address, listener.address)
+                        && is_of_host(*address)
                 };
-                if wanted.iter().any(|w| meets(&w)) {
-                    taken.insert(TakenPort {
-                        protocol,
-                        port: listener.port,
-                        holder: holder(listener.inode),
-                    });
-                }
+                let met = wanted.iter().filter(meets);
+                held.extend(met.map(|port| (*port, listener.inode)));
             }
         }
     }
-    Ok(taken)
+    Ok(held)
+}
+
+/// The firewall rules and the listeners that new published ports must respect. Blocks.
+///
+/// # Errors
+///
+/// When procfs cannot be read.
+pub fn host_rules() -> io::Result<HostRules> {
+    Ok(HostRules {
+        filters: orch_dataplane::forward_filters(),
+        vital_ports: vital_ports()?,
+    })
+}
+
+/// Leaves out the loopback, where sshd has the forwarded ports of its sessions.
+fn vital_ports() -> io::Result<BTreeSet<VitalPort>> {
+    let own = sockets(Path::new("/proc/self"));
+    let (mut of_sshd, mut of_systemd) = (BTreeSet::new(), BTreeSet::new());
+    for (_, process) in processes() {
+        match program(&process).as_str() {
+            "sshd" | "dropbear" => of_sshd.extend(sockets(&process)),
+            "systemd" => of_systemd.extend(sockets(&process)),
+            _ => {}
+        }
+    }
+    let mut found = BTreeSet::new();
+    for table in TCP {
+        for Listener {
+            address,
+            port,
+            inode,
+        } in listeners(table)?
+        {
+            let address = address.to_canonical();
+            // With socket activation, sshd does not run before the first login.
+            let is_of_sshd =
+                of_sshd.contains(&inode) || (port == SSH_PORT && of_systemd.contains(&inode));
+            if !address.is_loopback() && (is_of_sshd || own.contains(&inode)) {
+                let program = if is_of_sshd { "sshd" } else { "orchd" }.to_owned();
+                found.insert(VitalPort {
+                    port,
+                    address,
+                    program,
+                });
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// A port at another node's address, or at a floating IP, takes no client of this host's processes.
+fn is_of_host(address: IpAddr) -> bool {
+    let is_foreign = |error: io::Error| error.kind() == io::ErrorKind::AddrNotAvailable;
+    address.is_unspecified() || !UdpSocket::bind((address, 0)).is_err_and(is_foreign)
 }
 
 fn overlap(a: IpAddr, b: IpAddr) -> bool {
@@ -109,27 +176,37 @@ fn parse(line: &str, state: &str) -> Option<Listener> {
 
 /// The process that has the socket, such as `nginx (pid 123)`.
 fn holder(inode: u64) -> String {
-    let link = format!("socket:[{inode}]");
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    for process in processes {
-        let name = process.file_name();
-        let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else {
-            continue;
-        };
-        // A process that has ended meanwhile has no files.
-        let files = fs::read_dir(process.path().join("fd"));
-        let mut files = files.into_iter().flatten().flatten();
-        if files.any(|file| fs::read_link(file.path()).is_ok_and(|to| to.as_os_str() == &*link)) {
-            let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-            return format!("{} (pid {pid})", name.trim_end());
-        }
+    match processes().find(|(_, process)| sockets(process).contains(&inode)) {
+        Some((pid, process)) => format!("{} (pid {pid})", program(&process)),
+        None => "a process of the host".to_owned(),
     }
-    "a process of the host".to_owned()
+}
+
+/// The ID and the directory of each process.
+fn processes() -> impl Iterator<Item = (u32, PathBuf)> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path())))
+}
+
+fn program(process: &Path) -> String {
+    let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
+    name.trim_end().to_owned()
+}
+
+/// The inodes of a process's sockets. One that has ended meanwhile has none.
+fn sockets(process: &Path) -> BTreeSet<u64> {
+    let files = fs::read_dir(process.join("fd"));
+    let inodes = files.into_iter().flatten().flatten().filter_map(|file| {
+        let link = fs::read_link(file.path()).ok()?;
+        let inode = link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
+        inode.parse::<u64>().ok()
+    });
+    inodes.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+    use std::net::{Ipv4Addr, TcpListener};
 
     use super::*;
 
@@ -151,11 +228,25 @@ mod tests {
                 protocol,
                 port,
                 holder,
+                is_kept: false,
             };
             assert_eq!(taken, BTreeSet::from([mine]), "{protocol}");
         }
         let apart = BTreeSet::from([(Protocol::Tcp, ports[0].1, elsewhere)]);
         assert_eq!(taken(&apart).unwrap(), BTreeSet::new());
+    }
+
+    #[test]
+    fn own_listeners_are_vital_unless_they_are_on_the_loopback() {
+        let [open, local] = ["0.0.0.0:0", "127.0.0.1:0"].map(|at| TcpListener::bind(at).unwrap());
+        let vital = vital_ports().unwrap();
+        let program = |listener: &TcpListener| {
+            let port = listener.local_addr().unwrap().port();
+            let found = vital.iter().find(|vital| vital.port == port);
+            found.map(|vital| vital.program.clone())
+        };
+        assert_eq!(program(&open).as_deref(), Some("orchd"));
+        assert_eq!(program(&local), None);
     }
 
     #[test]

@@ -133,6 +133,7 @@ fn node(number: u32) -> Node {
         },
         manager: None,
         taken_ports: Default::default(),
+        rules: Default::default(),
         floating: Default::default(),
         certificate_refusal: None,
         unfit: None,

@@ -3,12 +3,16 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PortCheck {
     pub ports: Vec<PlannedPort>,
+    /// The specs of the services, or the part of them that is about ports. The request fails if the
+    /// leader would refuse one of their new ports.
+    pub services: Vec<Value>,
 }
 
 /// A port that a service is about to publish.
@@ -39,4 +43,7 @@ pub struct PortHolder {
     pub protocol: String,
     /// Such as `nginx (pid 123)` or `container shop-web-1`.
     pub holder: String,
+    /// Whether sshd or orchd has this port on a node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_vital: bool,
 }

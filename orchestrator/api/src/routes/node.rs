@@ -26,6 +26,7 @@ pub fn router(api: Api) -> Router {
         .route(failed_logs::NODE_PATH, post(failed_logs::read_here))
         .route(failed_logs::REMOVAL_PATH, post(failed_logs::remove_here))
         .route(ports::NODE_PATH, post(ports::check_here))
+        .route(ports::RULES_PATH, get(ports::rules_here))
         .route(usage::NODE_PATH, get(usage::read_here))
         .route(remote_api::NODE_PATH, get(remote_api::check_listener))
         .route(

@@ -100,6 +100,7 @@ mod tests {
             },
             manager: Some(ManagerStatus { raft_id, address }),
             taken_ports: Default::default(),
+            rules: Default::default(),
             floating: Default::default(),
             certificate_refusal: None,
             unfit: None,

@@ -86,6 +86,7 @@ pub(super) fn node(n: u128) -> Change {
         },
         manager: None,
         taken_ports: Default::default(),
+        rules: Default::default(),
         floating: Default::default(),
         certificate_refusal: None,
         unfit: None,

@@ -50,6 +50,7 @@ pub(super) const TABLE: &[(&str, Access)] = &[
     ("/orch.node.v1.Dispatcher/Detach", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/SyncAttachments", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportPorts", ANY_MEMBER),
+    ("/orch.node.v1.Dispatcher/ReportRules", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportRanges", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportAddresses", ANY_MEMBER),
     ("/orch.node.v1.Dispatcher/ReportEncryption", ANY_MEMBER),

@@ -26,11 +26,11 @@ use orch_proto::{
     ReportArtifactsRequest, ReportArtifactsResponse, ReportEncryptionRequest,
     ReportEncryptionResponse, ReportFitnessRequest, ReportFitnessResponse, ReportHostRequest,
     ReportHostResponse, ReportPortsRequest, ReportPortsResponse, ReportRangesRequest,
-    ReportRangesResponse, ReportStorageRequest, ReportStorageResponse, ReportTasksRequest,
-    ReportTasksResponse, ReportTlsRequest, ReportTlsResponse, ReportUsageRequest,
-    ReportUsageResponse, ReportVolumesRequest, ReportVolumesResponse, SessionMessage,
-    SessionRequest, SyncAttachmentsRequest, SyncAttachmentsResponse, WatchLogRequestsRequest,
-    dispatcher_server,
+    ReportRangesResponse, ReportRulesRequest, ReportRulesResponse, ReportStorageRequest,
+    ReportStorageResponse, ReportTasksRequest, ReportTasksResponse, ReportTlsRequest,
+    ReportTlsResponse, ReportUsageRequest, ReportUsageResponse, ReportVolumesRequest,
+    ReportVolumesResponse, SessionMessage, SessionRequest, SyncAttachmentsRequest,
+    SyncAttachmentsResponse, WatchLogRequestsRequest, dispatcher_server,
 };
 use tokio::sync::{oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -296,12 +296,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let node = Peer::of(&request)?.node;
         let taken: BTreeSet<TakenPort> =
             wire::decode_request("list of ports", &request.into_inner().ports)?;
-        for TakenPort {
-            protocol,
-            port,
-            holder,
-        } in &taken
-        {
+        for held in &taken {
+            let (port, protocol, holder) = (held.port, held.protocol, &held.holder);
             tracing::warn!(%node, port, %protocol, holder, "a process on the node listens on a published port");
         }
         self.manager
@@ -309,6 +305,19 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             .await
             .map_err(write_refused)?;
         Ok(Response::new(ReportPortsResponse {}))
+    }
+
+    async fn report_rules(
+        &self,
+        request: Request<ReportRulesRequest>,
+    ) -> Result<Response<ReportRulesResponse>, Status> {
+        let node = Peer::of(&request)?.node;
+        let rules = wire::decode_request("host rules", &request.into_inner().rules)?;
+        self.manager
+            .write(move |tx| control::report_rules(tx, &node, rules))
+            .await
+            .map_err(write_refused)?;
+        Ok(Response::new(ReportRulesResponse {}))
     }
 
     async fn report_encryption(

@@ -30,7 +30,7 @@ pub use membership::manager::{
 };
 pub use membership::node::{
     admit_node, open_session, record_finding, remove_node, report_certificate, report_host,
-    report_ports, report_ranges, report_tls, report_volumes, update_node,
+    report_ports, report_ranges, report_rules, report_tls, report_volumes, update_node,
 };
 pub use membership::receiver::{ReceiverCommand, check_receiver_name, find_receiver};
 pub use membership::rehearsal::begin_rehearsal;
@@ -50,6 +50,7 @@ pub use networking::network::{
     create_network, is_being_left, is_lent, network_warnings, remove_network,
 };
 pub use networking::policy::only_warnings;
+pub use networking::ports::{PortGuard, is_published};
 pub use orch_project::branch::Egress;
 pub use services::add_on::{login_warning, schedule_fault, schedule_warning};
 pub use services::artifact::{Upload, push_warnings, pushed_name, put_artifact, remove_image};

@@ -23,6 +23,7 @@ mod files;
 mod locking;
 mod managers;
 mod networks;
+mod ports;
 
 /// A raft group in which all members vote and are active.
 fn group(ids: &[u64]) -> Group {
@@ -384,6 +385,7 @@ fn service_warns_when_a_process_also_holds_its_published_port() {
             protocol: Protocol::Tcp,
             port,
             holder: "nginx (pid 123)".to_owned(),
+            is_kept: false,
         }])
     };
     let mut warned = |port| {

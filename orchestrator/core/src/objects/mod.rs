@@ -28,7 +28,7 @@ mod volumes;
 
 pub use networks::{ban, encryption, floating, network};
 pub use nodes::node;
-use nodes::{host_ranges, host_volumes};
+use nodes::{host_ranges, host_rules, host_volumes};
 use services::{balance, stats, trial};
 pub use services::{credentials, history, job, project_data, schedule, service, sleep, stack};
 pub use swarm::{backup_schedule, cluster, problem, receiver, token, writer};
@@ -55,6 +55,7 @@ pub use generic::{GenericAmounts, GenericResource, GenericResources};
 pub use history::{HistoryEntry, HistoryKey};
 pub use host_name::HostName;
 pub use host_ranges::HostRanges;
+pub use host_rules::{HostRules, VitalPort};
 pub use host_volumes::{HostVolumes, VolumeMark};
 pub use http::certificate::Certificate;
 pub use http::settings::HttpSettings;

@@ -32,7 +32,7 @@ use crate::programs::links;
 use crate::system::mounts;
 use owners::Transport;
 
-pub use docker_user::docker_user;
+pub use docker_user::{docker_user, forward_filters};
 pub use firewall::Firewall;
 pub use verdicts::verify_ahead;
 

@@ -81,7 +81,7 @@ async fn follow_network(
         let Some(network) = network else { continue };
         is_waiting = network.is_stricter_than(&saved.borrow_and_update());
         if !is_waiting {
-            desired.set_assigned(network);
+            desired.set_assigned(network).await;
         }
     }
 }

@@ -24,6 +24,7 @@ mod floating;
 mod hooks;
 mod intake;
 mod job;
+mod kept_ports;
 mod leases;
 mod networks;
 mod observer;
@@ -33,6 +34,7 @@ mod process;
 mod proxy;
 mod ranges;
 mod readiness;
+mod rules;
 pub(crate) mod saved;
 mod sleep;
 mod swarm;
@@ -67,6 +69,7 @@ pub use self::docker_socket::DockerSocket;
 use self::encryption::{BarrierFile, Keeper, KeyFile, Keys};
 use self::files::Files;
 use self::fitness::{EngineInfo, Status};
+use self::ports::Ports;
 use self::saved::SavedAssignment;
 use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError};
@@ -132,8 +135,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let mut kept = SavedAssignment::new(&folder, node_id.clone(), context.seal);
     let last = last_assignment(&mut kept);
     let ledger = Ledger::open(&folder.join("attachments"))?;
-    let last_network = last.as_ref().map(Assignment::data_plane);
-    let desired = Desired::new(plane.clone(), last_network, ledger.published());
+    let desired = Desired::new(plane.clone(), address, &folder, last.as_ref(), &ledger);
     let (assignment, assigned) = watch::channel(last.map(Arc::new));
     context.plane.send_replace(Some(plane.clone()));
     let details = usage::Details(assigned.clone());
@@ -147,6 +149,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         ledger.clone(),
     ));
     context.driver.plug(Arc::clone(&node));
+    loops.repeat("host ports", Ports::new(&assigned, &desired.kept, &client));
     let intake = intake::take_in(link.assignments, kept, desired, assignment);
     loops.essential("assignments", intake);
     let host = report_host(&mut loops, (&options, address), &plane, &client, &assigned);
@@ -346,10 +349,7 @@ fn report_host(
 ) -> watch::Receiver<Status> {
     let fitness = fitness::monitor(loops, options, node_address.local(), plane, client);
     loops.repeat("host addresses", ranges::Ranges::new(client.clone()));
-    loops.repeat(
-        "host ports",
-        ports::Ports::new(assigned.clone(), client.clone()),
-    );
+    loops.repeat("host rules", rules::Rules::new(client.clone()));
     let handles = (
         assigned.clone(),
         fitness.info.clone(),

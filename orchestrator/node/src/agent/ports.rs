@@ -1,5 +1,5 @@
 //! Reports to the managers on which published ports processes of this host listen, too. Clients
-//! reach the cluster there, not the process.
+//! reach the cluster there, unless the process [keeps the port](super::kept_ports).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use orchd_link::ManagerClient;
 use orchd_loops::{Periodic, tick};
 use tokio::sync::watch;
 
+use super::kept_ports::KeptPorts;
 use crate::listeners::{self, WantedPort};
 
 /// Pause between two checks. The kernel walks through all connections of a host to list the sockets
@@ -20,6 +21,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The loop that checks soon after the published ports change, and regularly.
 pub struct Ports {
     assignment: watch::Receiver<Option<Arc<Assignment>>>,
+    kept: watch::Receiver<BTreeSet<WantedPort>>,
     client: ManagerClient,
     /// The ports of the last check.
     checked: Option<BTreeSet<WantedPort>>,
@@ -29,12 +31,14 @@ pub struct Ports {
 
 impl Ports {
     pub fn new(
-        assignment: watch::Receiver<Option<Arc<Assignment>>>,
-        client: ManagerClient,
+        assignment: &watch::Receiver<Option<Arc<Assignment>>>,
+        kept: &KeptPorts,
+        client: &ManagerClient,
     ) -> Self {
         Self {
-            assignment,
-            client,
+            assignment: assignment.clone(),
+            kept: kept.subscribe(),
+            client: client.clone(),
             checked: None,
             last_sent: None,
         }
@@ -48,7 +52,8 @@ impl Periodic for Ports {
     async fn round(&mut self) {
         let wanted = published(self.assignment.borrow_and_update().as_deref());
         self.checked = Some(wanted.clone());
-        if let Some(taken) = look(wanted).await
+        let kept = self.kept.borrow().clone();
+        if let Some(taken) = look(wanted, kept).await
             && self.last_sent.as_ref() != Some(&taken)
         {
             match self.client.report_ports(&taken).await {
@@ -74,10 +79,20 @@ fn published(assignment: Option<&Assignment>) -> BTreeSet<WantedPort> {
         .collect()
 }
 
-async fn look(wanted: BTreeSet<WantedPort>) -> Option<BTreeSet<TakenPort>> {
+async fn look(
+    mut wanted: BTreeSet<WantedPort>,
+    kept: BTreeSet<WantedPort>,
+) -> Option<BTreeSet<TakenPort>> {
+    // Behind NAT, a kept port has another address than in the assignment.
+    wanted.extend(&kept);
+    let mark = |mut taken: TakenPort| {
+        let mut ports = kept.iter().map(|(protocol, port, _)| (*protocol, *port));
+        taken.is_kept = ports.any(|port| port == (taken.protocol, taken.port));
+        taken
+    };
     let looked = tokio::task::spawn_blocking(move || listeners::taken(&wanted)).await;
     match looked {
-        Ok(Ok(taken)) => Some(taken),
+        Ok(Ok(taken)) => Some(taken.into_iter().map(mark).collect()),
         Ok(Err(error)) => {
             tracing::warn!(%error, "cannot tell which ports processes of this host listen on");
             None

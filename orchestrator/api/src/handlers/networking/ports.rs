@@ -1,4 +1,5 @@
-//! `POST /orch/ports/check`: asks the nodes who listens on ports that are about to be published.
+//! `POST /orch/ports/check`: asks the nodes who listens on ports that are about to be published,
+//! and which rules those ports would bypass.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,21 +11,27 @@ use axum::routing::post;
 use axum::{Json, Router};
 use futures_util::future::join_all;
 use orch_api_types::orch::{PlannedPort, PortCheck, PortHolder, PortHolders};
+use orch_core::control::{PortGuard, is_published};
 use orch_core::networking::network::Protocol;
 use orch_core::objects::node::TakenPort;
+use orch_core::objects::{HostRules, Node, ServiceSpec};
 use orch_core::store::State as Store;
+use orchd_cluster::rpc::control::Control;
 use orchd_node::listeners::{self, WantedPort};
 use serde::Deserialize;
 use tokio::time::timeout;
 
 use crate::access::caller::Caller;
 use crate::context::Api;
+use crate::convert::services::service;
 use crate::error::ApiError;
 use crate::peers::call;
 use crate::wire::extract::JsonBody;
 
 /// A node's route, which only managers can call.
 pub const NODE_PATH: &str = "/orch/node-ports";
+/// Likewise.
+pub const RULES_PATH: &str = "/orch/node-rules";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn routes() -> Router<Api> {
@@ -46,21 +53,37 @@ async fn check(
             .iter()
             .filter_map(|port| new_port(&state, port)),
     );
+    // The deployment says what is wrong with the others.
+    let specs = request.services.iter().map(service::decode);
+    let mut specs = Vec::from_iter(specs.filter_map(Result::ok));
+    specs.retain(|spec| changes_ports(&state, spec));
+    for spec in &specs {
+        caller.actor().authorize_draft(&state, spec)?;
+    }
     let mut found = PortHolders::default();
-    if wanted.is_empty() {
+    if wanted.is_empty() && specs.is_empty() {
         return Ok(Json(found));
     }
-    let (mut names, mut calls) = (Vec::new(), Vec::new());
-    for node in state.nodes() {
-        if node.may_serve() {
-            names.push(node.name());
-            let call = call::post::<Vec<TakenPort>>(&manager, &node.id, NODE_PATH, &wanted);
-            calls.push(timeout(TIMEOUT, call));
-        }
+    let (mut nodes, mut calls) = (Vec::new(), Vec::new());
+    for node in state.nodes().filter(|node| node.may_serve()) {
+        nodes.push(node.id.clone());
+        calls.push(taken_on(&manager, node, &wanted));
     }
-    let responses = join_all(calls).await;
-    for (node, response) in names.into_iter().zip(responses) {
-        let Ok(Ok(taken)) = response else {
+    // A report may be older than the rule that a user has just added.
+    let rules = call::gather(&manager, nodes.clone(), RULES_PATH, TIMEOUT);
+    let (responses, rules) = tokio::join!(join_all(calls), rules);
+    let guard = PortGuard::new(&state, rules);
+    for spec in &specs {
+        guard
+            .check(spec)
+            .map_err(|error| match spec.name.as_str() {
+                "" => ApiError::from(error),
+                name => ApiError::bad_request(format!("service {name}: {error}")),
+            })?;
+    }
+    for (id, response) in nodes.iter().zip(responses) {
+        let node = state.node(id).map_or(id.as_str(), |node| node.name());
+        let Some(taken) = response else {
             found.missing_nodes.push(node.to_owned());
             continue;
         };
@@ -70,6 +93,7 @@ async fn check(
                 node: node.to_owned(),
                 port: taken.port,
                 protocol: taken.protocol.to_string(),
+                is_vital: taken.protocol == Protocol::Tcp && guard.is_vital(taken.port),
                 holder: if caller.may_use_engine() {
                     taken.holder
                 } else {
@@ -80,6 +104,28 @@ async fn check(
     Ok(Json(found))
 }
 
+/// `None` if the node does not respond.
+async fn taken_on(
+    manager: &Control,
+    node: &Node,
+    wanted: &BTreeSet<WantedPort>,
+) -> Option<Vec<TakenPort>> {
+    let mut there = BTreeSet::new();
+    for &(protocol, port, address) in wanted {
+        there.insert((protocol, port, node.behind_nat(address)));
+    }
+    let call = call::post(manager, &node.id, NODE_PATH, &there);
+    timeout(TIMEOUT, call).await.ok()?.ok()
+}
+
+/// Most deployments change no port, and need not wait for the nodes.
+fn changes_ports(state: &Store, spec: &ServiceSpec) -> bool {
+    state.service_by_name(&spec.name).is_none_or(|old| {
+        old.spec.endpoint.ports != spec.endpoint.ports
+            || old.spec.options().endpoint.ports != spec.options().endpoint.ports
+    })
+}
+
 /// `None` for SCTP, which is not checked, and for a port whose clients the cluster has already.
 fn new_port(state: &Store, planned: &PlannedPort) -> Option<WantedPort> {
     let protocol = match planned.protocol.as_str() {
@@ -88,8 +134,14 @@ fn new_port(state: &Store, planned: &PlannedPort) -> Option<WantedPort> {
         _ => return None,
     };
     let address = planned.address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let is_new = state.publishers(protocol, planned.port).next().is_none();
+    let is_new = !is_published(state, protocol, planned.port, planned.address);
     is_new.then_some((protocol, planned.port, address))
+}
+
+/// Responds at [`RULES_PATH`].
+pub async fn rules_here() -> Result<Json<HostRules>, ApiError> {
+    let rules = tokio::task::spawn_blocking(listeners::host_rules).await;
+    Ok(Json(rules.map_err(io::Error::other)??))
 }
 
 /// What is read of the engine's list.

@@ -80,9 +80,8 @@ pub fn set_address_pools(
 /// Creates the cluster: its object, the first manager and the ingress network.
 pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlError> {
     if tx.cluster().is_some() {
-        return Err(ControlError::FailedPrecondition(
-            "the cluster is already initialized".to_owned(),
-        ));
+        let refusal = "the cluster is already initialized".to_owned();
+        return Err(ControlError::FailedPrecondition(refusal));
     }
     validate::cluster_spec(&init.spec)?;
     validate::address_pools(&init.address_pools, init.subnet_size)?;
@@ -128,6 +127,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
             address: init.manager_address,
         }),
         taken_ports: BTreeSet::new(),
+        rules: Default::default(),
         floating: Default::default(),
         certificate_refusal: None,
         unfit: None,

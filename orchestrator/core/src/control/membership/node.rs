@@ -13,7 +13,9 @@ use crate::objects::node::{
     Availability, NodeDescription, NodeState, NodeStatus, Outage, Role, TakenPort, TlsInfo,
 };
 use crate::objects::task::TaskOwner;
-use crate::objects::{Cluster, ClusterSpec, HostRanges, HostVolumes, Meta, Node, NodeSpec, Task};
+use crate::objects::{
+    Cluster, ClusterSpec, HostRanges, HostRules, HostVolumes, Meta, Node, NodeSpec, Task,
+};
 use crate::store::{ObjectKey, Tx};
 use crate::tasks::task_state::{Actor, TaskState, may_move};
 use crate::validate;
@@ -58,6 +60,7 @@ pub fn admit_node(
         },
         manager: None,
         taken_ports: BTreeSet::new(),
+        rules: Default::default(),
         floating: Default::default(),
         certificate_refusal: None,
         unfit: None,
@@ -233,6 +236,16 @@ pub fn report_ports(
     let mut node = get(tx, id)?;
     if node.taken_ports != taken {
         node.taken_ports = taken;
+        tx.put(node);
+    }
+    Ok(())
+}
+
+/// Stores what new published ports must respect on the node's host.
+pub fn report_rules(tx: &mut Tx<'_>, id: &NodeId, rules: HostRules) -> Result<(), ControlError> {
+    let mut node = get(tx, id)?;
+    if node.rules != rules {
+        node.rules = rules;
         tx.put(node);
     }
     Ok(())

@@ -10,3 +10,4 @@ pub(super) mod forward;
 pub(super) mod http;
 pub(super) mod network;
 pub(super) mod policy;
+pub(super) mod ports;

@@ -13,11 +13,11 @@ use crate::control::ControlError;
 use crate::control::networking::balancing::check_local_ingress;
 use crate::control::networking::confinement::{check_rehearsal, close_egress};
 use crate::control::networking::floating::check_floating_ports;
+use crate::control::networking::ports::check_new_ports;
 use crate::control::volumes::volume_lifecycle::{check_volume_options, volume_warnings};
 use crate::networking::allocate;
 use crate::networking::http::routes;
 use crate::networking::network;
-use crate::networking::network::Protocol;
 use crate::objects::node::TakenPort;
 use crate::objects::options::cron::{Overlap, has_same_times};
 use crate::objects::service::{PublishMode, UpdateOrder, UpdateState, UpdateStatus};
@@ -63,6 +63,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
             name: spec.name,
         });
     }
+    check_new_ports(tx, &spec)?;
     validate::schedule(&spec)?;
     let runs = cron::schedule_of(tx, &spec).map(|_| Runs::from(tx.now()));
     let job = (spec.mode.is_job() && runs.is_none()).then(|| JobRun::begin(tx.now()));
@@ -121,6 +122,7 @@ pub fn update_service(
     check_artifacts(tx, &spec)?;
     check_volume_options(tx, Some(&service.spec), &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
+    check_new_ports(tx, &spec)?;
     check_floating_ports(tx, &spec)?;
     check_local_ingress(tx, &spec)?;
     routes::check(tx, &spec)?;
@@ -213,6 +215,7 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     check_networks(tx, &previous)?;
     check_files(tx, &previous)?;
     allocate::check_ports(tx, Some(id), &previous)?;
+    check_new_ports(tx, &previous)?;
     check_floating_ports(tx, &previous)?;
     check_local_ingress(tx, &previous)?;
     routes::check(tx, &previous)?;
@@ -376,7 +379,6 @@ pub fn planned_spec_warnings(state: &State, spec: &ServiceSpec, planned: &Names)
     preferences
         .chain(options)
         .chain(without_effect(spec))
-        .chain(port_of_tunnel(state, spec))
         .chain(schedule_warning(state, spec))
         .chain(rebalance_warning(spec))
         .chain(crate::control::membership::rehearsal::stopped_notice(
@@ -418,24 +420,6 @@ fn without_effect(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     warnings.into_iter().flatten().map(str::to_owned)
 }
 
-/// A warning if a service publishes the UDP port of a host's encrypted tunnel.
-fn port_of_tunnel(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let udp = spec
-        .endpoint
-        .ports
-        .iter()
-        .filter(|p| p.protocol == Protocol::Udp);
-    let is_of_tunnel = |port: &u16| {
-        let mut tunnels = state.nodes().filter_map(|node| node.encryption.as_ref());
-        tunnels.any(|tunnel| tunnel.report.keys.port == *port)
-    };
-    let port = udp.filter_map(|port| port.published).find(is_of_tunnel)?;
-    Some(format!(
-        "port {port}/udp is used by the encrypted tunnel, so clients cannot reach the service on \
-         it: publish a different port"
-    ))
-}
-
 /// Warnings about published ports on which a process of a host listens too.
 pub fn service_warnings(state: &State, service: &Service) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -450,11 +434,15 @@ pub fn service_warnings(state: &State, service: &Service) -> Vec<String> {
                     protocol,
                     port,
                     holder,
+                    is_kept,
                 } = taken;
                 let node = node.name();
+                let effect = match is_kept {
+                    true => "keeps its clients there",
+                    false => "its clients no longer reach",
+                };
                 warnings.push(format!(
-                    "{node}: port {port}/{protocol} is also held by {holder}, which its clients \
-                     no longer reach"
+                    "{node}: port {port}/{protocol} is also held by {holder}, which {effect}"
                 ));
             }
         }

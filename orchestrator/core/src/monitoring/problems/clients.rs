@@ -66,7 +66,8 @@ impl<'a> Clients<'a> {
             let detail = format!("{errors}; see \"orchctl service logs {name}\"");
             Some(Problem::new(Kind::HttpRouteFailing, location.to_string(), detail).at_once())
         });
-        let own = super::proxy::problems(self.state, self.reports, service, self.now);
+        let mut own = super::proxy::problems(self.state, self.reports, service, self.now);
+        own.extend(super::ports::of_store(self.state, service));
         let (found, stack) = (
             refusing.into_iter().chain(failing).chain(own),
             stack_of(&service.spec.labels),
@@ -79,6 +80,7 @@ impl<'a> Clients<'a> {
         let mut problems = of_service(self.state, service, self.now);
         problems.retain(|problem| matches!(problem.key.kind, Kind::ServiceDown | Kind::CrashLoop));
         problems.extend(self.problems(service));
+        problems.retain(|problem| problem.key.kind != Kind::StoreExposed);
         let key = &problems.first()?.key;
         Some(key.kind.summary(&key.object))
     }

@@ -44,7 +44,8 @@ pub fn of_node(state: &State, node: &Node, reports: &Reports) -> Vec<Problem> {
         of_loops(node, reports),
         of_tables(node, reports),
     ];
-    found.into_iter().flatten().collect()
+    let of_ports = super::ports::of_node(state, node);
+    found.into_iter().flatten().chain(of_ports).collect()
 }
 
 fn of_loops(node: &Node, reports: &Reports) -> Option<Problem> {

@@ -6,6 +6,7 @@
 mod capacity;
 mod clients;
 mod cluster;
+mod ports;
 mod primary;
 mod proxy;
 mod service;

@@ -177,8 +177,8 @@ fn choose(
     Ok(ports)
 }
 
-/// The lowest automatic port from `first` on that no other service than `own` has, and that is not
-/// `chosen`.
+/// The lowest automatic port from `first` on that no other service than `own` has, that is not
+/// `chosen`, and on which neither sshd nor orchd listens.
 fn first_free(
     state: &State,
     own: &ServiceId,
@@ -189,9 +189,12 @@ fn first_free(
     let others = state.ports_in(protocol, AUTOMATIC);
     let others = others.filter(|(_, service)| *service != own);
     let mut taken = others.map(|(port, _)| port).peekable();
+    let vital = state.nodes().flat_map(|node| &node.rules.vital_ports);
+    let vital = BTreeSet::from_iter(vital.map(|vital| (Protocol::Tcp, vital.port)));
     AUTOMATIC.filter(|port| *port >= first).find(|port| {
         while taken.next_if(|taken| taken < port).is_some() {}
-        taken.peek() != Some(port) && !chosen.contains(&(protocol, *port))
+        let key = (protocol, *port);
+        taken.peek() != Some(port) && !chosen.contains(&key) && !vital.contains(&key)
     })
 }
 

@@ -14,7 +14,7 @@ mod routes;
 mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -291,7 +291,8 @@ impl<'a> View<'a> {
     }
 
     /// The published ports of a service, one for each family of its clients. A port that is
-    /// published at only one address of a host has the family of that address.
+    /// published at only one address of a host has the family of that address. Translated clients
+    /// look like a node, so a port may translate only those at `::1`, which are on the node.
     fn published(
         &self,
         service: &Service,
@@ -312,6 +313,11 @@ impl<'a> View<'a> {
                     && let Some(served) = served_by(&families, family, port.protocol)
                     && Family::of(address) == family
                 {
+                    let crosses = (family, served) == (Family::V6, Family::V4);
+                    let address = match bound.is_none() && crosses && of_port.is_untranslated {
+                        true => IpAddr::V6(Ipv6Addr::LOCALHOST),
+                        false => address,
+                    };
                     published.push(PublishedPort {
                         frontend: Frontend::Published {
                             protocol: port.protocol,

@@ -332,6 +332,18 @@ fn ipv6_clients_are_routed_to_ipv4_tasks_except_for_sctp() {
 }
 
 #[test]
+fn untranslated_port_takes_ipv6_clients_only_at_the_loopback() {
+    let (mut bench, _, id) = world();
+    publish(&mut bench, &id, PublishMode::Ingress);
+    let label = "orch.endpoint.publish.80/tcp.translate-ipv6".to_owned();
+    let change = |spec: &mut ServiceSpec| drop(spec.labels.insert(label, "false".to_owned()));
+    bench.update(&id, change).unwrap();
+    let desired = at(&bench, 0);
+    let addresses = desired.published_ports().map(|(.., at)| at.to_string());
+    assert_eq!(Vec::from_iter(addresses), ["::1", "0.0.0.0"]);
+}
+
+#[test]
 fn service_labels_set_the_options_of_its_frontends() {
     let (mut bench, network, id) = world();
     publish(&mut bench, &id, PublishMode::Ingress);

@@ -15,7 +15,9 @@ use crate::objects::encryption::NodeEncryption;
 use crate::objects::floating::AddressReports;
 use crate::objects::net::Protocol;
 use crate::objects::options::Parsed;
-use crate::objects::{GenericResources, HostRanges, Labels, Meta, NodeOptions, VolumeMark};
+use crate::objects::{
+    GenericResources, HostRanges, HostRules, Labels, Meta, NodeOptions, VolumeMark,
+};
 
 /// A host of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +37,9 @@ pub struct Node {
     /// Published ports that processes of the host listen on too.
     #[serde(default)]
     pub taken_ports: BTreeSet<TakenPort>,
+    /// What new published ports must respect on its host.
+    #[serde(default, skip_serializing_if = "HostRules::is_empty")]
+    pub rules: HostRules,
     /// Why its last request for a certificate was refused, as a message for users.
     #[serde(default)]
     pub certificate_refusal: Option<String>,
@@ -98,7 +103,7 @@ impl Unfit {
 }
 
 /// A published port of the cluster on which a process of the host listens too. Clients from outside
-/// no longer reach that process.
+/// no longer reach that process, unless it keeps the port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TakenPort {
     /// Transport protocol.
@@ -107,6 +112,9 @@ pub struct TakenPort {
     pub port: u16,
     /// The process that listens, such as `nginx (pid 123)`.
     pub holder: String,
+    /// Whether the process keeps the port, because that was published without this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kept: bool,
 }
 
 impl Node {
@@ -129,6 +137,15 @@ impl Node {
             .as_ref()
             .and_then(|d| d.data_path_address)
             .or(self.status.address)
+    }
+
+    /// The address that packets to `address` have on its host, which differs behind its NAT.
+    pub fn behind_nat(&self, address: IpAddr) -> IpAddr {
+        let host = self.description.as_ref();
+        let private = host.and_then(|host| host.private_address);
+        private
+            .filter(|_| self.underlay() == Some(address))
+            .unwrap_or(address)
     }
 
     /// Where API clients reach it, if not at the address that it advertises.
@@ -247,6 +264,11 @@ impl Node {
     /// Whether it has been silent for longer than a reboot or a short outage takes.
     pub fn is_lost(&self) -> bool {
         !self.may_serve() && self.outage.is_none_or(|outage| outage.is_long)
+    }
+
+    /// Whether it is down and not expected back.
+    pub fn has_left(&self) -> bool {
+        self.status.state == NodeState::Down && self.outage.is_none()
     }
 
     /// Whether only its orchd is known to be down, so that its tasks may run and have clients.

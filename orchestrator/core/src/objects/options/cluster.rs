@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-pub use orch_common::labels::cluster::{CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY};
+pub use orch_common::labels::cluster::{
+    BYPASS_FIREWALL, CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY,
+};
 
 use super::volumes::{MOUNTS, POLICY, Policy};
 use super::{Errors, Labels, OptionError, Parse, Parsed, options_of, parse_option_time};
@@ -34,6 +36,8 @@ pub struct ClusterOptions {
     pub host_loss_delay: Duration,
     /// Whether new networks are encrypted by default.
     pub encrypt_networks: bool,
+    /// Whether tasks may bypass the nodes' rules for forwarded packets.
+    pub bypass_firewall: bool,
     /// The time zone of scheduled jobs that name none.
     pub cron_zone: Zone,
     /// The policy of services that name none, where that is possible.
@@ -48,6 +52,7 @@ impl Default for ClusterOptions {
         Self {
             host_loss_delay: Duration::from_millis(2500),
             encrypt_networks: false,
+            bypass_firewall: false,
             cron_zone: Zone::default(),
             volumes: Policy::default(),
             mounts: Policy::default(),
@@ -70,15 +75,14 @@ impl Parse for ClusterOptions {
 impl ClusterOptions {
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refuse = |expected| OptionError::value(label, value, expected);
+        let boolean = || value.parse().map_err(|_| refuse("\"true\" or \"false\""));
         match label {
             HOST_LOSS_DELAY => self.host_loss_delay = parse_option_time(value).map_err(refuse)?,
             CRON_ZONE => self.cron_zone = Zone::parse(value).map_err(refuse)?,
             POLICY => self.volumes = Policy::parse(value).map_err(refuse)?,
             MOUNTS => self.mounts = Policy::parse_for_mounts(value).map_err(refuse)?,
-            ENCRYPT_NETWORKS => {
-                let parsed = value.parse().map_err(|_| refuse("\"true\" or \"false\""));
-                self.encrypt_networks = parsed?;
-            }
+            ENCRYPT_NETWORKS => self.encrypt_networks = boolean()?,
+            BYPASS_FIREWALL => self.bypass_firewall = boolean()?,
             _ => {
                 let label = label.to_owned();
                 return Err(OptionError::UnknownOfSwarm { label });

@@ -8,6 +8,9 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use orch_common::bindings::{Addresses, Bindings};
 pub use orch_common::labels::endpoint::{DRAIN, OPTION_PREFIX, RETIRED};
+use orch_common::labels::port::{
+    ADDRESS, ALLOW, DEFAULT_ALLOW, PRIVATE, TAKE_OVER, TRANSLATE_IPV6,
+};
 
 use super::balancing::{Algorithm, Locality};
 use super::primary::PrimaryCheck;
@@ -27,6 +30,9 @@ const MAX_AFFINITY: u32 = 86_400;
 /// How long a task that must stop continues for its connections by default. A busy task needs a
 /// moment to answer the clients that it has accepted.
 const DEFAULT_DRAIN: Duration = Duration::from_secs(1);
+
+/// The ranges of RFC 1918, the shared one that VPNs use (RFC 6598), and unique local addresses.
+const PRIVATE_RANGES: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7";
 
 /// The options of a service's endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +64,32 @@ pub struct PortOptions {
     pub bindings: Bindings,
     /// Which clients may connect.
     pub sources: Sources,
+    /// Whether the user has written the allowlist in `sources`.
+    pub has_own_allowlist: bool,
+    /// Whether outside IPv6 clients are kept from tasks that have only IPv4.
+    pub is_untranslated: bool,
+    /// Whether it may be a port of sshd or orchd.
+    pub takes_over: bool,
+}
+
+impl PortOptions {
+    fn set_allowlist(&mut self, value: &str) -> Result<(), &'static str> {
+        let (private, ranges): (Vec<&str>, Vec<&str>) =
+            value.split(',').partition(|item| item.trim() == PRIVATE);
+        let implied = private.iter().map(|_| PRIVATE_RANGES);
+        let all = Vec::from_iter(ranges.into_iter().chain(implied));
+        self.sources.allow = parse_ranges(&all.join(","))?;
+        self.sources.allows_nodes = !private.is_empty();
+        Ok(())
+    }
+
+    /// Whether it may stay when its port goes: it has only what orchctl adds by itself. Docker's
+    /// clients remove no label with a port.
+    fn is_dispensable(&self) -> bool {
+        let sources = &self.sources;
+        let is_written = self.has_own_allowlist || !sources.deny.is_empty();
+        self.bindings.is_default() && !is_written && sources.rate.is_none()
+    }
 }
 
 impl Default for EndpointOptions {
@@ -106,7 +138,9 @@ impl EndpointOptions {
     fn check_sources(&self) -> Result<(), OptionError> {
         for ((target, protocol), port) in &self.ports {
             let Sources { allow, deny, .. } = &port.sources;
-            if let Some(range) = allow.intersection(deny).next() {
+            if port.has_own_allowlist
+                && let Some(range) = allow.intersection(deny).next()
+            {
                 return Err(OptionError::Contradiction {
                     range: *range,
                     port: format!("{target}/{protocol}"),
@@ -123,13 +157,14 @@ impl EndpointOptions {
             .iter()
             .find(|port| self.addresses(port).is_empty())
         {
-            let label = port_label(port.target, port.protocol, "address");
+            let label = port_label(port.target, port.protocol, ADDRESS);
             return Err(OptionError::NoAddress { label });
         }
         let published: BTreeSet<_> = spec.ports.iter().map(|p| (p.target, p.protocol)).collect();
-        match self.ports.keys().find(|key| !published.contains(key)) {
+        let mut left = self.ports.iter();
+        match left.find(|(key, port)| !published.contains(*key) && !port.is_dispensable()) {
             None => Ok(()),
-            Some((target, protocol)) => Err(OptionError::NotPublished {
+            Some(((target, protocol), _)) => Err(OptionError::NotPublished {
                 label: port_label(*target, *protocol, "..."),
                 port: format!("{target}/{protocol}"),
             }),
@@ -164,7 +199,11 @@ impl EndpointOptions {
 
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refuse = |expected| OptionError::value(label, value, expected);
-        let boolean = || value.parse().map_err(|_| refuse("\"true\" or \"false\""));
+        let boolean = || {
+            value
+                .parse::<bool>()
+                .map_err(|_| refuse("\"true\" or \"false\""))
+        };
         let unknown = || OptionError::Unknown {
             label: label.to_owned(),
         };
@@ -181,8 +220,15 @@ impl EndpointOptions {
                 let (port, option) = parse_port_key(key).ok_or_else(unknown)?;
                 let of_port = self.ports.entry(port).or_default();
                 match option {
-                    "address" => of_port.bindings = parse_bindings(value).map_err(refuse)?,
-                    "allow" => of_port.sources.allow = parse_ranges(value).map_err(refuse)?,
+                    ADDRESS => of_port.bindings = parse_bindings(value).map_err(refuse)?,
+                    ALLOW => {
+                        of_port.set_allowlist(value).map_err(refuse)?;
+                        of_port.has_own_allowlist = true;
+                    }
+                    DEFAULT_ALLOW if of_port.has_own_allowlist => {}
+                    DEFAULT_ALLOW => of_port.set_allowlist(value).map_err(refuse)?,
+                    TRANSLATE_IPV6 => of_port.is_untranslated = !boolean()?,
+                    TAKE_OVER => of_port.takes_over = boolean()?,
                     "deny" => of_port.sources.deny = parse_ranges(value).map_err(refuse)?,
                     "rate" => of_port.sources.rate = Some(parse_rate(value).map_err(refuse)?),
                     _ => return Err(unknown()),
@@ -268,14 +314,14 @@ fn parse_rate(value: &str) -> Result<Rate, &'static str> {
 }
 
 fn parse_bindings(value: &str) -> Result<Bindings, &'static str> {
-    const RIGHT: &str = "a valid host address (omit this label to publish on all addresses), or \
-                         up to 16 of ADDRESS[:PUBLISHED] with commas between them";
+    const RIGHT: &str = "a valid host address (0.0.0.0 stands for all), or up to 16 of \
+                         ADDRESS[:PUBLISHED] with commas between them";
     let bindings = Bindings::parse(value).ok_or(RIGHT)?;
     let is_invalid = |address: IpAddr| {
         // The data plane knows one loopback address of each family.
         let is_other_loopback =
             address.is_ipv4() && address.is_loopback() && address != Ipv4Addr::LOCALHOST;
-        address.is_unspecified() || address.is_multicast() || is_other_loopback
+        address.is_multicast() || is_other_loopback
     };
     if bindings.named().any(is_invalid) {
         return Err(RIGHT);
@@ -292,147 +338,4 @@ fn parse_ranges(value: &str) -> Result<BTreeSet<IpNet>, &'static str> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::objects::ServiceOptions;
-    use crate::objects::options::Parsed;
-
-    fn parse(labels: &[(&str, &str)]) -> Result<EndpointOptions, OptionError> {
-        let labels = labels
-            .iter()
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        labels
-            .collect::<Parsed<ServiceOptions>>()
-            .check()
-            .map(|all| all.endpoint.clone())
-    }
-
-    #[test]
-    fn endpoint_options_are_read_from_the_labels() {
-        let options = parse(&[
-            ("com.example.tier", "front"),
-            ("orch.endpoint.affinity", "client-ip:600"),
-            ("orch.endpoint.dsr", "true"),
-            ("orch.endpoint.drain", "1m30s"),
-            ("orch.endpoint.publish.80/tcp.address", "192.0.2.1"),
-            (
-                "orch.endpoint.publish.80/tcp.allow",
-                "10.0.0.0/8, 2001:db8::/32",
-            ),
-            ("orch.endpoint.publish.53/udp.deny", "192.0.2.7"),
-        ])
-        .unwrap();
-        assert_eq!(options.affinity, Some(600));
-        assert!(options.direct_return);
-        assert_eq!(options.drain, Duration::from_secs(90));
-        let web = &options.ports[&(80, Protocol::Tcp)];
-        assert_eq!(web.bindings.to_string(), "192.0.2.1");
-        let allowed = ["10.0.0.0/8", "2001:db8::/32"].map(|range| range.parse().unwrap());
-        assert_eq!(web.sources.allow, BTreeSet::from(allowed));
-        let names = &options.ports[&(53, Protocol::Udp)];
-        let denied = BTreeSet::from(["192.0.2.7/32".parse().unwrap()]);
-        assert_eq!(names.sources.deny, denied);
-        assert!(names.bindings.is_default());
-    }
-
-    #[test]
-    fn missing_endpoint_labels_give_default_options_and_affinity_lasts_three_hours_by_default() {
-        assert_eq!(parse(&[]).unwrap(), EndpointOptions::default());
-        let affinity = parse(&[("orch.endpoint.affinity", "client-ip")]).unwrap();
-        assert_eq!(affinity.affinity, Some(10_800));
-    }
-
-    #[test]
-    fn unknown_orch_labels_are_refused_by_name() {
-        for label in [
-            "orch.endpoint.afinity",
-            "orch.endpoint.",
-            "orch.affinity",
-            "orch.endpoint.publish.80/tcp.adress",
-            "orch.endpoint.publish.80.allow",
-            "orch.endpoint.publish.080/tcp.allow",
-            "orch.endpoint.publish.0/tcp.allow",
-            "orch.endpoint.publish.80/icmp.allow",
-        ] {
-            let error = parse(&[(label, "true")]).unwrap_err();
-            let unknown = format!("label {label} is not known");
-            assert!(error.to_string().starts_with(&unknown), "{error}");
-            assert!(error.to_string().contains("publish.PORT/PROTOCOL.allow"));
-        }
-    }
-
-    #[test]
-    fn unreadable_port_option_closes_only_its_own_port() {
-        let port = |number, option| port_label(number, Protocol::Tcp, option);
-        let labels = [
-            ("orch.endpoint.drain", "30s"),
-            ("orch.endpoint.newer", "x"),
-            (&port(80, "allow"), "10.0.0.0/8"),
-            (&port(81, "allow"), "10.0.0.0/8"),
-            (&port(81, "countries"), "fr"),
-            (&port(82, "deny"), "eu-west"),
-        ];
-        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let options = EndpointOptions::parse(&labels.into(), &mut Errors::default());
-        assert_eq!(options.drain, Duration::from_secs(30));
-        let sources = |number| &options.ports[&(number, Protocol::Tcp)].sources;
-        let lan: BTreeSet<IpNet> = ["10.0.0.0/8".parse().unwrap()].into();
-        assert_eq!((&sources(80).allow, sources(80).deny.len()), (&lan, 0));
-        let all_sources = ["0.0.0.0/0", "::/0"].map(|range| range.parse().unwrap());
-        for number in [81, 82] {
-            assert!(sources(number).allow.is_empty(), "{number}");
-            assert_eq!(sources(number).deny, all_sources.into(), "{number}");
-        }
-    }
-
-    #[test]
-    fn invalid_values_of_a_services_endpoint_labels_are_refused_with_a_valid_example() {
-        let port = "orch.endpoint.publish.80/tcp";
-        for (label, value, right) in [
-            ("orch.endpoint.affinity", "cookie", "client-ip"),
-            ("orch.endpoint.affinity", "client-ip:0", "1 to 86400"),
-            ("orch.endpoint.affinity", "client-ip:86401", "1 to 86400"),
-            ("orch.endpoint.affinity", "client-ipx", "1 to 86400"),
-            ("orch.endpoint.balance", "random", "least-connections"),
-            ("orch.endpoint.prefer", "zone", "node.labels.zone"),
-            ("orch.endpoint.prefer", "node.labels.", "node.labels.zone"),
-            ("orch.update.canary", "10", "1% to 100%"),
-            ("orch.update.canary", "0%", "1% to 100%"),
-            ("orch.update.canary", "101%", "1% to 100%"),
-            ("orch.update.canary", "2.5%", "1% to 100%"),
-            ("orch.endpoint.dsr", "yes", "\"true\" or \"false\""),
-            ("orch.endpoint.drain", "30", "such as 500ms"),
-            ("orch.endpoint.drain", "", "such as 500ms"),
-            ("orch.endpoint.drain", "25h", "24h at most"),
-            ("orch.endpoint.drain", "99999999999999999999h", "24h"),
-            (
-                &format!("{port}.address"),
-                "0.0.0.0",
-                "a valid host address",
-            ),
-            (
-                &format!("{port}.address"),
-                "127.0.0.2",
-                "a valid host address",
-            ),
-            (&format!("{port}.address"), "n1", "a valid host address"),
-            (&format!("{port}.allow"), "10.0.0.1/8", "no host bits set"),
-            (&format!("{port}.allow"), "", "a list such as"),
-            (&format!("{port}.deny"), "10.0.0.0/33", "a list such as"),
-        ] {
-            let error = parse(&[(label, value)]).unwrap_err().to_string();
-            for part in [label, &format!("\"{value}\""), right] {
-                assert!(error.contains(part), "{error} lacks {part}");
-            }
-        }
-    }
-
-    #[test]
-    fn range_cannot_be_both_allowed_and_denied() {
-        let error = parse(&[
-            ("orch.endpoint.publish.80/tcp.allow", "10.0.0.0/8"),
-            ("orch.endpoint.publish.80/tcp.deny", "10.0.0.0/8"),
-        ]);
-        assert!(matches!(error, Err(OptionError::Contradiction { .. })));
-    }
-}
+mod tests;

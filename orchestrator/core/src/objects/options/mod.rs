@@ -46,7 +46,9 @@ use parsed::{Errors, Parse};
 pub(crate) const RESERVED: &str = "orch.";
 const KNOWN: &str = "affinity, balance, dsr, drain, local-ingress, prefer, primary, retired, \
                      publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
-                     publish.PORT/PROTOCOL.deny, publish.PORT/PROTOCOL.rate";
+                     publish.PORT/PROTOCOL.default-allow, publish.PORT/PROTOCOL.deny, \
+                     publish.PORT/PROTOCOL.rate, publish.PORT/PROTOCOL.take-over, \
+                     publish.PORT/PROTOCOL.translate-ipv6";
 
 /// A label that is not an option, or that has an invalid value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,7 +80,8 @@ pub enum OptionError {
     /// There is no such option of a swarm.
     #[error(
         "label {label} is not known; a swarm's labels under \"orch.\" are: {HOST_LOSS_DELAY}, \
-         {ENCRYPT_NETWORKS}, {CRON_ZONE}, {}",
+         {ENCRYPT_NETWORKS}, {CRON_ZONE}, {}, {}",
+        cluster::BYPASS_FIREWALL,
         volumes::POLICY
     )]
     UnknownOfSwarm {

@@ -8,8 +8,9 @@ use super::{Check, nftables};
 /// The name of the chain, and of the check.
 const CHAIN: &str = "DOCKER-USER";
 
-/// Warns if they restrict traffic, in either address family and either backend of iptables.
-pub fn docker_user() -> Check {
+/// For each chain that restricts traffic, in either address family and either backend of iptables,
+/// the command that lists it. Blocks.
+pub fn forward_filters() -> Vec<String> {
     let mut findings = Vec::new();
     for family in ["ip", "ip6"] {
         let mut programs = vec![format!("{family}tables-nft")];
@@ -25,13 +26,20 @@ pub fn docker_user() -> Check {
                 .output()
                 && restricts(&String::from_utf8_lossy(&listed.stdout))
             {
-                findings.push(format!("`{program} -S {CHAIN}`"));
+                findings.push(format!("{program} -S {CHAIN}"));
             }
         }
     }
     for chain in nftables::forward_filters() {
-        findings.push(format!("`nft list chain {chain}`"));
+        findings.push(format!("nft list chain {chain}"));
     }
+    findings
+}
+
+/// Warns about the [`forward_filters`].
+pub fn docker_user() -> Check {
+    let quoted = forward_filters().into_iter();
+    let findings = Vec::from_iter(quoted.map(|command| format!("`{command}`")));
     let found = match findings.is_empty() {
         true => Ok("no rules that tasks would bypass".to_owned()),
         false => Err(format!(
@@ -41,7 +49,8 @@ pub fn docker_user() -> Check {
     };
     let fix = "restrict the clients of a published port with the service label \
                `orch.endpoint.publish.PORT/PROTOCOL.allow` or `orchctl ban`, and outgoing traffic \
-               with the service label `orch.policy.to`";
+               with the service label `orch.policy.to`; then accept the bypass with `orchctl swarm \
+               update --bypass-firewall`";
     Check::new(CHAIN, found, fix).at_most_warning()
 }
 

@@ -133,6 +133,7 @@ fn hosts_in_a_trace_share_one_copy_of_the_desired_state() {
         },
         manager: None,
         taken_ports: Default::default(),
+        rules: Default::default(),
         floating: Default::default(),
         certificate_refusal: None,
         unfit: None,
