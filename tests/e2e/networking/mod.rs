@@ -1,6 +1,7 @@
 //! Names, load balancing, tunnels and HTTPS.
 
 pub(crate) mod balancing;
+pub(crate) mod exposure;
 pub(crate) mod https;
 pub(crate) mod names;
 pub(crate) mod nat;

@@ -246,7 +246,7 @@ fn service_ps_names_the_process_that_already_holds_a_published_port() -> Result<
     in_swarm(2, |stage| {
         let (n1, n2) = (stage.host(1)?, stage.host(2)?);
         probe::serve(&Place::Host(n2), "holder", TAKEN, &[n2.address()])?;
-        let ingress = format!("service create --name ingress -p {TAKEN}:6379 redis:7");
+        let ingress = format!("service create --yes --name ingress -p {TAKEN}:6379 redis:7");
         stage.orchctl(n1, &ingress)?;
         let held = format!("warning: n2: port {TAKEN}/tcp is also held by probe (pid ");
         stage.orchctl_until(

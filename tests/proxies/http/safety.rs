@@ -63,8 +63,9 @@ fn held_ports(stage: &Stage) -> Result<()> {
         "nothing is deployed",
         ensure(services.trim().is_empty(), services),
     )?;
-    let output = stage.typed(n1, &project, http)?;
-    stage.says("a script is warned", &output, &["held by container site"])?;
+    let output = stage.typed(n1, &project, &format!("! {http}"))?;
+    stage.says("a script is refused", &output, &["container site", "--yes"])?;
+    stage.typed(n1, &project, &format!("{http} --yes"))?;
     stage.typed(n1, &project, &on_terminal("y", up))?;
     stage.tell("A port that is published already needs no answer.");
     stage.typed(n1, &project, &on_terminal("n", up)).map(drop)

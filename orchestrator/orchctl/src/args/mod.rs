@@ -285,7 +285,7 @@ fn with_lone_rollback(command: clap::Command) -> clap::Command {
         .any(|arg| arg.get_id() == "rollback");
     command
         .mut_args(|arg| match arg.get_id().as_str() {
-            "rollback" | "service" | "detach" | "quiet" => arg,
+            "rollback" | "service" | "detach" | "quiet" | "yes" => arg,
             _ if has_it => arg.conflicts_with("rollback"),
             _ => arg,
         })

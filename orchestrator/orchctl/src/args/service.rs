@@ -94,6 +94,9 @@ pub struct ServiceCreate {
     /// Service mode: replicated, global, replicated-job or global-job
     #[arg(long, default_value = "replicated")]
     pub mode: String,
+    /// Take a port from another program without asking
+    #[arg(short, long)]
+    pub yes: bool,
     /// Flags shared with update.
     #[command(flatten)]
     pub shared: SharedFlags,
@@ -128,6 +131,9 @@ pub struct ServiceUpdate {
     /// Rollback to previous specification
     #[arg(long)]
     pub rollback: bool,
+    /// Take a port from another program without asking
+    #[arg(short, long)]
+    pub yes: bool,
     /// Flags shared with create.
     #[command(flatten)]
     pub shared: SharedFlags,
@@ -250,6 +256,9 @@ pub struct ServiceRollback {
     /// Waiting.
     #[command(flatten)]
     pub wait: WaitFlags,
+    /// Take a port from another program without asking
+    #[arg(short, long)]
+    pub yes: bool,
     /// Service by ID or name
     #[arg(value_name = "SERVICE")]
     pub service: String,

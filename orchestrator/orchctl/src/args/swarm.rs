@@ -87,6 +87,15 @@ pub struct SwarmSettings {
         value_parser = BoolishValueParser::new()
     )]
     pub autolock: Option<bool>,
+    /// Accept that published ports and egress bypass the nodes' rules in DOCKER-USER
+    #[arg(
+        long,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = BoolishValueParser::new()
+    )]
+    pub bypass_firewall: Option<bool>,
     /// Validity period for node certificates (ns|us|ms|s|m|h) [default: 2160h0m0s]
     #[arg(long, value_name = "DURATION")]
     pub cert_expiry: Option<GoDuration>,

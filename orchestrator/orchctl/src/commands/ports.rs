@@ -34,32 +34,66 @@ pub fn planned(spec: &ServiceSpec) -> Vec<PlannedPort> {
     planned.collect()
 }
 
-/// Warns about the holders of these ports. On a terminal, fails unless the user agrees.
-pub async fn confirm(client: &Client, ports: Vec<PlannedPort>, is_agreed: bool) -> Result<()> {
-    if ports.is_empty() {
-        return Ok(());
-    }
-    let call = client
-        .post_orch("/ports/check")
-        .body(&PortCheck { ports })?;
-    // An error recurs in the deployment.
-    let found: PortHolders = call.json().await.unwrap_or_default();
+/// Fails if the manager would refuse a new port of these services, or if a program of a node has
+/// one and the user does not agree to take it.
+pub async fn confirm(client: &Client, specs: &[&ServiceSpec], is_agreed: bool) -> Result<()> {
+    let found = check(client, specs).await?;
     for node in &found.missing_nodes {
         let line = format!("warning: cannot check whether the ports are free on {node}");
         output::diagnostic(&printable(&line));
     }
     for held in &found.holders {
         output::diagnostic(&printable(&format!(
-            "warning: {}: port {}/{} is held by {}, which its clients will no longer reach",
+            "{}: port {}/{} is held by {}, which its clients would no longer reach",
             held.node, held.port, held.protocol, held.holder
         )));
     }
-    let can_ask = io::stdin().is_terminal() && io::stdout().is_terminal();
-    if can_ask && !is_agreed && !found.holders.is_empty() {
-        ensure!(
-            input::agreed("Take over these ports? [y/N] ")?,
-            "canceled: nothing was deployed"
-        );
+    if is_agreed || found.holders.is_empty() {
+        return Ok(());
     }
+    ensure!(
+        io::stdin().is_terminal() && io::stdout().is_terminal(),
+        "nothing was deployed: stop that program, publish a different port, or add --yes to take \
+         this one over"
+    );
+    ensure!(
+        input::agreed("Take over these ports? [y/N] ")?,
+        "canceled: nothing was deployed"
+    );
     Ok(())
+}
+
+/// The programs that listen on new ports of these services. Fails if the manager would refuse one.
+pub async fn check(client: &Client, specs: &[&ServiceSpec]) -> Result<PortHolders> {
+    let mut request = PortCheck::default();
+    for spec in specs {
+        let mut networks = spec.task_template.networks.iter();
+        if !spec.endpoint_spec.ports.is_empty() && networks.all(|it| it.target != "host") {
+            request.ports.extend(planned(spec));
+            request.services.push(serde_json::to_value(draft(spec))?);
+        }
+    }
+    if request.services.is_empty() {
+        return Ok(PortHolders::default());
+    }
+    let call = client.post_orch("/ports/check").body(&request)?;
+    match call.json::<PortHolders>().await {
+        // Docker Engine lacks the route.
+        Err(error) if error.is_not_found() => Ok(PortHolders::default()),
+        found => Ok(found?),
+    }
+}
+
+/// The part of a spec that is about its ports. It refers to nothing that may not exist yet.
+fn draft(spec: &ServiceSpec) -> ServiceSpec {
+    let mut draft = ServiceSpec {
+        name: spec.name.clone(),
+        labels: spec.labels.clone(),
+        mode: spec.mode.clone(),
+        endpoint_spec: spec.endpoint_spec.clone(),
+        ..ServiceSpec::default()
+    };
+    let image = &spec.task_template.container_spec.image;
+    draft.task_template.container_spec.image.clone_from(image);
+    draft
 }

@@ -61,6 +61,7 @@ pub use orch_project::labels::{
     ANONYMOUS, DIRECTORY, EARLIER_IMAGES, IMAGE_CREATED, IMAGE_ID, ONE_OFF, PROJECT, SERVICE,
 };
 pub use placement::{data_apart, data_away_from};
+pub use ports::exposure::Exposure;
 pub use volumes::{GENERATION, OVERLAID};
 
 use directory::{Directory, Shipment};

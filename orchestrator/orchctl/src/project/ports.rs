@@ -1,5 +1,7 @@
 //! Translates published ports: their ranges and their host addresses.
 
+pub mod exposure;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -84,7 +86,6 @@ pub(super) fn write_addresses(keys: &mut Value) {
     let ports = keys.get_mut("ports").and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
         let address = text(&take(port, "host_ip")).parse::<IpAddr>().ok();
-        let address = address.filter(|address| !address.is_unspecified());
         let label = address_label(&port["target"], &protocol(port));
         labels
             .entry(label)

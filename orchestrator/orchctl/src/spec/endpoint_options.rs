@@ -6,6 +6,7 @@ use std::fmt::Display;
 use orch_api_types::{Labels, Port};
 use orch_common::bindings::{Addresses, Bindings};
 pub use orch_common::labels::endpoint::OPTION_PREFIX as PREFIX;
+use orch_common::labels::port::ADDRESS;
 use orch_common::labels::update::CANARY;
 
 use super::SpecError;
@@ -20,20 +21,28 @@ pub(super) fn label(key: &str) -> String {
 
 /// The label with the host addresses of a target port.
 pub fn address_label(target: impl Display, protocol: &str) -> String {
-    label(&format!("publish.{target}/{protocol}.address"))
+    label(&format!("publish.{target}/{protocol}.{ADDRESS}"))
 }
 
-/// The host addresses at which a service with these labels publishes a port.
-pub fn addresses(labels: &Labels, port: &Port) -> Addresses {
+/// The label with an option of a published port.
+pub fn port_label(port: &Port, option: &str) -> String {
     let protocol = match port.protocol.as_str() {
         "" => "tcp",
         named => named,
     };
-    let value = labels.get(&address_label(port.target_port, protocol));
+    label(&format!("publish.{}/{protocol}.{option}", port.target_port))
+}
+
+/// What the labels of a service say about the addresses of a target port.
+pub fn bindings(labels: &Labels, port: &Port) -> Bindings {
+    let value = labels.get(&port_label(port, ADDRESS));
     let bindings = value.and_then(|value| Bindings::parse(value));
-    bindings
-        .unwrap_or_default()
-        .of(port.published_port.try_into().ok())
+    bindings.unwrap_or_default()
+}
+
+/// The host addresses at which a service with these labels publishes a port.
+pub fn addresses(labels: &Labels, port: &Port) -> Addresses {
+    bindings(labels, port).of(port.published_port.try_into().ok())
 }
 
 /// Adds what `--endpoint-opt` and `--update-canary` say.
@@ -55,13 +64,14 @@ pub(crate) fn put_addresses(
 ) -> Result<(), SpecError> {
     let same_target =
         |a: &PublishedPort, b: &PublishedPort| (a.target, a.protocol) == (b.target, b.protocol);
+    let only = |port: &PublishedPort| port.host_ip.filter(|address| !address.is_unspecified());
     for port in ports {
         let Some(address) = port.host_ip else {
             continue;
         };
         let other = ports
             .iter()
-            .find(|other| same_target(other, port) && other.host_ip != port.host_ip);
+            .find(|other| same_target(other, port) && only(other) != only(port));
         if other.is_some() {
             return Err(SpecError::new(format!(
                 "target port {}/{} is published at {address} and elsewhere too: one target port \

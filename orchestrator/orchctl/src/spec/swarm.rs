@@ -1,6 +1,7 @@
 //! `swarm init` and `swarm update`: flags to the swarm's spec and the init request.
 
 use orch_api_types::{ClusterSpec, TaskDefaults, edit};
+use orch_common::labels::cluster::BYPASS_FIREWALL;
 use orch_common::labels::cluster::CRON_ZONE;
 use orch_common::labels::cluster::ENCRYPT_NETWORKS;
 use orch_common::labels::cluster::HOST_LOSS_DELAY;
@@ -103,6 +104,10 @@ fn apply(spec: &mut ClusterSpec, settings: &SwarmSettings, root: &str) -> Result
     if let Some(encrypts) = settings.encrypt_networks {
         let value = encrypts.to_string();
         spec.labels.insert(ENCRYPT_NETWORKS.to_owned(), value);
+    }
+    if let Some(bypasses) = settings.bypass_firewall {
+        let value = bypasses.to_string();
+        spec.labels.insert(BYPASS_FIREWALL.to_owned(), value);
     }
     schedule::put_one(&mut spec.labels, CRON_ZONE, settings.cron_zone.as_deref());
     schedule::put_one(&mut spec.labels, VOLUMES, settings.volumes.as_deref());

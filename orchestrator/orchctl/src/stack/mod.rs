@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use orch_api_types::Labels;
+use orch_api_types::{Labels, ServiceSpec};
 use orch_stack_file::{Diagnostic, Document, Fields, Node};
 
 pub use complete::complete;
@@ -92,6 +92,13 @@ pub struct Stack {
     pub services: Vec<Service>,
     /// Settings in the files that have no effect.
     pub warnings: Vec<Diagnostic>,
+}
+
+impl Stack {
+    /// The specs of its services.
+    pub fn specs(&self) -> Vec<&ServiceSpec> {
+        self.services.iter().map(|service| &service.spec).collect()
+    }
 }
 
 /// Reads a stack from a document.

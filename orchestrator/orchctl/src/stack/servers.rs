@@ -1,6 +1,7 @@
 //! What is known about the servers in common images.
 
 use orch_api_types::ContainerSpec;
+use orch_common::stores::{DATABASES, POSTGRES, REDIS, SEARCH_ENGINES, short_name};
 
 /// The family of a well-known server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,24 +18,16 @@ pub(super) enum Server {
 
 /// The last parts of the names of images, and the programs that are their servers.
 const KNOWN: [(Server, &str, &str); 5] = [
-    (
-        Server::Postgres,
-        "postgres postgresql postgis pgvector timescaledb timescaledb-ha",
-        "postgres",
-    ),
+    (Server::Postgres, POSTGRES, "postgres"),
     (
         Server::Redis,
-        "redis redis-stack redis-stack-server valkey",
+        REDIS,
         "redis-server redis-stack-server valkey-server",
     ),
-    (
-        Server::Database,
-        "mysql mariadb percona mongo mongodb clickhouse-server",
-        "mysqld mariadbd mongod",
-    ),
+    (Server::Database, DATABASES, "mysqld mariadbd mongod"),
     (
         Server::SlowDatabase,
-        "elasticsearch opensearch",
+        SEARCH_ENGINES,
         "elasticsearch opensearch",
     ),
     (
@@ -75,8 +68,7 @@ fn values<'a>(container: &'a ContainerSpec, names: &str) -> Vec<&'a str> {
 impl Server {
     /// `None` also for a client that runs in a server's image, such as `psql`.
     pub(super) fn of(container: &ContainerSpec) -> Option<Self> {
-        let repository = base_name(container.image.split('@').next()?);
-        let name = repository.split(':').next()?;
+        let name = short_name(&container.image);
         let (server, _, programs) = KNOWN.iter().find(|(_, images, _)| is_in(images, name))?;
         let has_only_options = command(container)
             .next()

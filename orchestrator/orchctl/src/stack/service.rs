@@ -310,13 +310,13 @@ impl Reader<'_, '_> {
                 self.warnings.push(node.fault(words));
                 continue;
             }
-            let address = address.filter(|address| !address.is_unspecified());
+            let only = address.filter(|address| !address.is_unspecified());
             for mut port in parsed {
                 port.host_ip = address;
                 let is_ingress = port.mode == PublishMode::Ingress;
                 let both = (port.published, port.target);
                 // `0.0.0.0` and `::` both mean all addresses of a host.
-                if known.insert((both, port.protocol, is_ingress, address)) {
+                if known.insert((both, port.protocol, is_ingress, only)) {
                     ports.push(port);
                 }
             }

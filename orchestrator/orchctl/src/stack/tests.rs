@@ -242,7 +242,8 @@ services:
         .keys()
         .filter(|key| key.starts_with("orch"))
         .collect();
-    assert_eq!(labels, ["orch.endpoint.publish.81/tcp.address"]);
+    let named = [80, 81].map(|port| format!("orch.endpoint.publish.{port}/tcp.address"));
+    assert_eq!(labels, named.each_ref());
     let warnings: Vec<String> = stack.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     let first = "web.yml:9:9: services.web.ports[3] is not published: 127.0.0.1 is local to one";

@@ -16,7 +16,7 @@ services:
       db: { condition: service_healthy }
   web:
     image: postgres
-    ports: ["8080:80"]
+    ports: ["8080:80", "[::]:8080:80"]
     # Hides the image's volume, which would tie the web server to its node.
     tmpfs: /var/lib/postgresql/data
     stop_signal: SIGKILL

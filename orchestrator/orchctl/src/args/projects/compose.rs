@@ -189,7 +189,7 @@ pub struct ComposeUp {
     /// Whether a project with copied data may connect outside of itself; stays [default: closed]
     #[arg(long, value_name = "open|closed")]
     pub egress: Option<Egress>,
-    /// Do not ask before taking a port from another program
+    /// Take a port from another program without asking
     #[arg(short, long)]
     pub yes: bool,
     /// Wait for services to be running or healthy; implies detached mode
@@ -227,7 +227,7 @@ pub struct ComposeCreate {
     /// Override the number of a service's replicas
     #[arg(long, value_name = "SERVICE=REPLICAS")]
     pub scale: Vec<Scale>,
-    /// Do not ask before taking a port from another program
+    /// Take a port from another program without asking
     #[arg(short, long)]
     pub yes: bool,
     /// Services [default: all]
@@ -417,6 +417,9 @@ pub struct ComposeRun {
     /// Remove the one-off service when its command exits
     #[arg(long)]
     pub rm: bool,
+    /// Take a port from another program without asking
+    #[arg(short, long)]
+    pub yes: bool,
     /// The command.
     #[command(flatten)]
     pub process: Process,

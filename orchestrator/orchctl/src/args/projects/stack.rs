@@ -235,6 +235,9 @@ pub struct StackDeploy {
     /// Send registry authentication details to Swarm agents
     #[arg(long)]
     pub with_registry_auth: bool,
+    /// Take a port from another program without asking
+    #[arg(short, long)]
+    pub yes: bool,
     /// Stack name
     #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub stack: String,

@@ -9,17 +9,13 @@ use serde_json::{Value, json};
 use super::Side;
 use crate::adopt;
 use crate::client::{Client, LogStream, name, segment};
-use crate::commands::swarm::FIREWALL_WARNING;
 use crate::model::{Created, Task};
-use crate::output;
 
 /// Folders with orchctl's libraries, on different distributions.
 const LIBRARIES: [&str; 3] = ["/lib", "/lib64", "/usr/lib"];
 /// Prefix of the jobs' names.
 const PREFIX: &str = "orchd-adopt-";
 const POLL: Duration = Duration::from_millis(200);
-/// Timeout for reading the log of a job that has succeeded.
-const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs `orchctl WORDS` on a host, with the orchd there. The job can read one secret of the Swarm.
 pub async fn run(
@@ -41,31 +37,10 @@ pub async fn run(
     let Created { id, .. } = call.json().await?;
     let ended = end_of(swarm.client, &id);
     let ended = swarm.within("its job did not finish", ended).await;
-    if ended.is_ok() {
-        relay_warnings(swarm, node, &id).await;
-    }
     let path = format!("/services/{}", segment(&id));
     let removed = swarm.client.delete(&path).done().await;
     ended?;
     Ok(removed?)
-}
-
-/// Prints a job's warnings about the firewall, with the name of its host.
-async fn relay_warnings(swarm: &Side<'_>, node: &str, job: &str) {
-    let known = swarm.has.nodes.iter().find(|known| known.id == node);
-    let host = known.map_or(node, |known| &known.description.hostname);
-    let Ok(Ok(log)) = tokio::time::timeout(LOG_TIMEOUT, said(swarm.client, job)).await else {
-        output::diagnostic(&format!(
-            "Warning: the Swarm has no logs from {host}: run `orchctl doctor` there"
-        ));
-        return;
-    };
-    for warning in log
-        .lines()
-        .filter_map(|line| line.strip_prefix(FIREWALL_WARNING))
-    {
-        output::diagnostic(&format!("Warning: on {host}, {warning}"));
-    }
 }
 
 /// An image that the host has, if possible. It may be any, because the program comes from the host.

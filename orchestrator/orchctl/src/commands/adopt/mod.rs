@@ -11,10 +11,10 @@ mod services;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use orch_api_types::orch::CheckResult;
 use serde_json::Value;
 
 use super::fail_with;
-use super::swarm::warn_about_firewall;
 use crate::adopt::{Cluster, named, plan, stranded};
 use crate::args::SwarmAdopt;
 use crate::client::{Client, Endpoint, Host, environment, name};
@@ -59,10 +59,8 @@ pub async fn run(orchd: &Client, args: &SwarmAdopt) -> Result<()> {
         limit,
         has,
     };
-    if !args.back {
-        warn_about_firewall(orchd).await;
-    }
     if args.plan {
+        describe_firewall(orchd).await;
         let own = hosts::own(orchd, &swarm).await?;
         let has = match own.swarm.control_available {
             true => read(orchd).await?,
@@ -109,6 +107,15 @@ pub async fn run(orchd: &Client, args: &SwarmAdopt) -> Result<()> {
     match args.back {
         true => services::transfer(&mut orchd, &mut swarm, &wanted).await,
         false => services::transfer(&mut swarm, &mut orchd, &wanted).await,
+    }
+}
+
+/// Names the rules of this host for which a move of published ports would be refused.
+async fn describe_firewall(orchd: &Client) {
+    let call = orchd.get_orch("/doctor/firewall");
+    let checks: Vec<CheckResult> = call.json().await.unwrap_or_default();
+    for check in checks.iter().filter(|check| check.severity != "ok") {
+        output::diagnostic(&format!("On this host, {}: {}", check.detail, check.fix));
     }
 }
 

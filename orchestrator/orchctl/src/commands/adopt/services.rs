@@ -1,10 +1,12 @@
 //! Moves services from one cluster to the other, in either direction.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use orch_api_types::orch::InForce;
 use orch_api_types::{Port, ServiceSpec, edit};
+use orch_common::labels::port::TAKE_OVER;
 use serde_json::{Value, json};
 
 use super::{Side, read};
@@ -12,11 +14,12 @@ use crate::adopt::{
     Cluster, Manner, halt, halt_in_place, id, manner, named, replaces, resume, spec_of, successor,
 };
 use crate::client::{Client, segment};
-use crate::commands::{fail_with, service::registry_auth, warn};
+use crate::commands::{fail_with, ports, service::registry_auth, warn};
 use crate::model::{Created, Task};
 use crate::output;
 use crate::progress::{self, Followed, Outcome, Wish};
 use crate::spec::SpecError;
+use crate::spec::endpoint_options::port_label;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -33,7 +36,8 @@ pub async fn transfer(from: &mut Side<'_>, to: &mut Side<'_>, names: &[String]) 
         }
     }
     moves.sort_by_key(|(_, stops)| *stops);
-    if let Err(error) = start_all(from, to, &moves).await {
+    let vital = check_ports(from, to, names).await?;
+    if let Err(error) = start_all(from, to, &moves, &vital).await {
         output::diagnostic(&format!("{error:#}\nRolling back to {}", from.title));
         give_back(from, to, &moves).await?;
         bail!("nothing has moved");
@@ -57,7 +61,41 @@ pub async fn transfer(from: &mut Side<'_>, to: &mut Side<'_>, names: &[String]) 
     Ok(())
 }
 
-async fn start_all(from: &Side<'_>, to: &mut Side<'_>, moves: &[(&str, bool)]) -> Result<()> {
+/// Fails if orchd would refuse a port, because it would bypass rules that the Swarm obeys. Returns
+/// the ports of sshd and orchd among them. The Swarm has taken those already, so they move too.
+async fn check_ports(from: &Side<'_>, to: &Side<'_>, names: &[String]) -> Result<BTreeSet<u32>> {
+    if !to.ports_follow {
+        return Ok(BTreeSet::new());
+    }
+    let mut specs = Vec::new();
+    for name in names {
+        let mut spec = spec_of(named(&from.has.services, name).context("it is gone")?)?;
+        take_over(&mut spec, |_| true);
+        specs.push(spec);
+    }
+    let found = ports::check(to.client, &Vec::from_iter(&specs)).await?;
+    let vital = found.holders.iter().filter(|holder| holder.is_vital);
+    Ok(vital.map(|holder| u32::from(holder.port)).collect())
+}
+
+fn take_over(spec: &mut ServiceSpec, is_taken: impl Fn(&Port) -> bool) {
+    for port in spec
+        .endpoint_spec
+        .ports
+        .iter()
+        .filter(|port| is_taken(port))
+    {
+        let label = port_label(port, TAKE_OVER);
+        spec.labels.insert(label, true.to_string());
+    }
+}
+
+async fn start_all(
+    from: &Side<'_>,
+    to: &mut Side<'_>,
+    moves: &[(&str, bool)],
+    vital: &BTreeSet<u32>,
+) -> Result<()> {
     for (name, stops) in moves {
         let old = named(&from.has.services, name).context("it is gone")?;
         if named(&to.has.services, name).is_none() {
@@ -98,7 +136,12 @@ async fn start_all(from: &Side<'_>, to: &mut Side<'_>, moves: &[(&str, bool)]) -
     // Only now, clients reach the new tasks. Until here, the old ones have answered them.
     for (name, _) in moves {
         let old = named(&from.has.services, name).context("it is gone")?;
-        publish(to.client, name, spec_of(old)?.endpoint_spec.ports).await?;
+        let ports = spec_of(old)?.endpoint_spec.ports;
+        let publish = |spec: &mut ServiceSpec| {
+            spec.endpoint_spec.ports = ports;
+            take_over(spec, |port| vital.contains(&port.published_port));
+        };
+        change(to.client, name, publish).await?;
     }
     if !to.ports_follow {
         return Ok(());
@@ -119,11 +162,6 @@ async fn in_force(orchd: &Client) -> Result<()> {
         tokio::time::sleep(POLL).await;
     }
     Ok(())
-}
-
-/// Publishes the old service's ports, unless that has already happened.
-async fn publish(client: &Client, name: &str, ports: Vec<Port>) -> Result<()> {
-    change(client, name, |spec| spec.endpoint_spec.ports = ports).await
 }
 
 /// Ends the tasks of a service, but keeps the service, so that it can be resumed.

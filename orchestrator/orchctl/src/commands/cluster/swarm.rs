@@ -1,7 +1,6 @@
 //! `swarm ...`
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use orch_api_types::orch::CheckResult;
 use serde_json::{Value, json};
 
 use crate::commands::{adopt, backup, backup_schedule, swarm_ca};
@@ -44,7 +43,6 @@ async fn init(client: &Client, args: &SwarmInit) -> Result<()> {
         &swarm.join_tokens.worker,
         &address,
     ))?;
-    warn_about_firewall(client).await;
     if args.settings.autolock == Some(true) {
         show_unlock_key(client).await?;
     }
@@ -79,24 +77,7 @@ async fn join(client: &Client, args: &SwarmJoin) -> Result<()> {
         true => "This node joined a swarm as a manager.",
         false => "This node joined a swarm as a worker.",
     })?;
-    warn_about_firewall(client).await;
     Ok(())
-}
-
-/// The beginning of the lines that [`warn_about_firewall`] prints.
-pub(in crate::commands) const FIREWALL_WARNING: &str = "Warning: on this host, ";
-
-/// Warns about firewall rules of the daemon's host that tasks bypass. Says nothing if the daemon is
-/// Docker Engine or an orchd without this check.
-pub(in crate::commands) async fn warn_about_firewall(client: &Client) {
-    let call = client.get_orch("/doctor/firewall");
-    let checks: Vec<CheckResult> = call.json().await.unwrap_or_default();
-    for check in checks.iter().filter(|check| check.severity != "ok") {
-        output::diagnostic(&format!(
-            "{FIREWALL_WARNING}{}: {}",
-            check.detail, check.fix
-        ));
-    }
 }
 
 async fn join_token(client: &Client, args: &JoinToken) -> Result<()> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
+use orch_api_types::ServiceSpec;
 use orch_api_types::orch::{self, StackVolumes};
 use orch_project::Names;
 use orch_project::labels::NAMESPACE;
@@ -67,6 +68,14 @@ impl StoredProject {
                     .is_some_and(|key| selection.includes(key))
         });
         upcoming.cloned()
+    }
+
+    /// The specs of its services.
+    pub fn specs(&self) -> Vec<&ServiceSpec> {
+        self.services
+            .values()
+            .map(|service| &service.spec)
+            .collect()
     }
 
     /// Those of its services with these names, by their names in the Compose files.

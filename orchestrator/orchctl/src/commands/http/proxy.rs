@@ -39,7 +39,7 @@ pub async fn enable(client: &Client, args: &HttpEnable) -> Result<()> {
     }
     let auth = service::registry_auth(args.with_registry_auth, image)?;
     check(client, spec.clone()).await?;
-    ports::confirm(client, ports::planned(&spec), args.yes).await?;
+    ports::confirm(client, &[&spec], args.yes).await?;
 
     // Deployers need their grant for as long as a task may follow the labels.
     post_settings(client, acme, followed || follows).await?;

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use jiff::{Timestamp, tz::TimeZone};
+use orch_api_types::ServiceSpec;
 use orch_stack_file::Source;
 use serde_json::Value;
 
 use crate::commands::{
     each, fail_with, fields, filters, inspect::inspect, lookup, service_logs, warn,
 };
-use crate::commands::{rebalance, schedule, why};
+use crate::commands::{ports, rebalance, schedule, why};
 use crate::{
     args::{
         ListFlags, ServiceCommand, ServiceCreate, ServiceInspect, ServicePs, ServiceScale,
@@ -35,7 +36,9 @@ pub async fn run(client: &Client, command: ServiceCommand) -> Result<()> {
         ServiceCommand::Logs(args) => service_logs::run(client, &args.target, &args.flags).await,
         ServiceCommand::Restart { services, wait } => restart(client, &services, &wait).await,
         ServiceCommand::Start { services, wait } => start(client, &services, &wait).await,
-        ServiceCommand::Rollback(args) => rollback(client, &args.service, &args.wait).await,
+        ServiceCommand::Rollback(args) => {
+            rollback(client, &args.service, &args.wait, args.yes).await
+        }
         ServiceCommand::Promote {
             force,
             service,
@@ -108,6 +111,7 @@ async fn create(client: &Client, args: &ServiceCreate) -> Result<()> {
         .map(|network| network.target.as_str());
     let resolved = lookup::resolve(client, names, &args.lists.secret, &args.lists.config).await?;
     let spec = spec::create(args, env, &resolved)?;
+    ports::confirm(client, &[&spec], args.yes).await?;
     let image = &spec.task_template.container_spec.image;
     let auth = registry_auth(args.shared.with_registry_auth, image)?;
     let call = resolve_image(
@@ -194,9 +198,11 @@ pub async fn post(
 
 async fn update(client: &Client, args: &ServiceUpdate) -> Result<()> {
     if args.rollback {
-        return rollback(client, &args.service, &args.wait).await;
+        return rollback(client, &args.service, &args.wait, args.yes).await;
     }
     let (service, mut spec) = updated(client, args).await?;
+    let parsed: ServiceSpec = from_value(spec.clone())?;
+    ports::confirm(client, &[&parsed], args.yes).await?;
     if args.force && !args.shared.no_resolve_image {
         spec::without_digest(&mut spec);
     }
@@ -236,8 +242,10 @@ pub async fn updated(client: &Client, args: &ServiceUpdate) -> Result<(Fetched, 
     Ok((service, spec))
 }
 
-async fn rollback(client: &Client, reference: &str, flags: &WaitFlags) -> Result<()> {
+async fn rollback(client: &Client, reference: &str, flags: &WaitFlags, yes: bool) -> Result<()> {
     let service = fetch(client, reference).await?;
+    let previous: Option<ServiceSpec> = from_value(service.previous_spec.clone())?;
+    ports::confirm(client, &Vec::from_iter(&previous), yes).await?;
     let call = client
         .post(&format!("/services/{}/update", segment(&service.id)))
         .query("version", &service.version.to_string())
@@ -253,7 +261,7 @@ async fn rollback(client: &Client, reference: &str, flags: &WaitFlags) -> Result
 async fn restart(client: &Client, references: &[String], flags: &WaitFlags) -> Result<()> {
     for reference in references {
         let service = fetch(client, reference).await?;
-        let parsed: orch_api_types::ServiceSpec = from_value(service.spec.clone())?;
+        let parsed: ServiceSpec = from_value(service.spec.clone())?;
         let is_job = parsed.mode.replicated_job.is_some() || parsed.mode.global_job.is_some();
         ensure!(
             !is_job && !spec::schedule::is_asked(&parsed.labels),

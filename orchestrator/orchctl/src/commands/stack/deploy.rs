@@ -18,7 +18,7 @@ use super::{failed, files, objects, remove_one, rights, sleep_risks, text, until
 use crate::args::{ResolveImage, StackDeploy};
 use crate::client::{self, Client, segment};
 use crate::commands::service::{registry_auth, resolve_image, wish};
-use crate::commands::{fail_with, schedule::announce, warn};
+use crate::commands::{fail_with, ports, schedule::announce, warn};
 use crate::model::{Created, Task};
 use crate::output;
 use crate::progress::{self, Followed, Outcome, Wish};
@@ -40,6 +40,7 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
     let warnings = stack.warnings.iter().map(ToString::to_string);
     warn(&warnings.collect::<Vec<_>>());
     check(client, &args.stack, &stack).await?;
+    ports::confirm(client, &stack.specs(), args.yes).await?;
     if args.prune {
         prune(client, args, &stack).await?;
     }

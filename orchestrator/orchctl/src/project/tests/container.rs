@@ -56,7 +56,7 @@ fn target_port_is_published_at_each_of_its_addresses() {
     assert_eq!(both.labels[label], "127.0.0.1,::1");
     assert_eq!(both.endpoint_spec.ports.len(), 1);
     let apart = web(&json!({"ports": [port("127.0.0.1", "80"), port("0.0.0.0", "81")]}));
-    assert_eq!(apart.labels[label], "127.0.0.1:80,*:81");
+    assert_eq!(apart.labels[label], "127.0.0.1:80,0.0.0.0:81");
 }
 
 #[test]

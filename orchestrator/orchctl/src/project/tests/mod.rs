@@ -13,6 +13,7 @@ mod branch;
 mod compose_habits;
 mod container;
 mod decision;
+mod exposure;
 mod kept_data;
 mod namespaces;
 mod nested;

@@ -34,7 +34,7 @@ use crate::model::Service;
 use crate::output;
 use crate::project::directory::{Mode, shown};
 use crate::project::one_off::GivenDirectory;
-use crate::project::{PinnedImage, Plan, Project, data_apart};
+use crate::project::{Exposure, PinnedImage, Plan, Project, data_apart};
 use crate::stack::Stack;
 
 /// The end of the names of the volumes that only this command uses.
@@ -63,7 +63,7 @@ pub struct Prepared {
     pub branch: Option<BranchRequest>,
     /// The node's paths that `run --volume` mounts.
     pub given_paths: Option<GivenPaths>,
-    networks: Networks,
+    pub networks: Networks,
     files: Files,
     /// The directories of the selected services.
     directories: BTreeSet<PathBuf>,
@@ -174,6 +174,11 @@ impl<'a> Survey<'a> {
         self.networks.mark_shared(&mut stack);
         warn(&self.networks.warnings);
         problems.extend(&self.networks.refusals);
+        let ports = exposure(&self.stored, &self.networks).apply(project, &mut stack);
+        if purpose != Purpose::OneOff {
+            warn(&ports.notices);
+            problems.extend(ports.refusals);
+        }
         let rights = check::rights(cluster, project, &stack, &self.images).await;
         if problems.note(rights).is_none() {
             return Ok(());
@@ -229,7 +234,8 @@ impl Prepared {
             let provided = images.provide((&tool, &project), &selected, &deployed.services);
             plan.images.extend(provided.await?);
         }
-        let stack = read_stack(&project, &project.stack(&selected, &plan)?)?;
+        let mut stack = read_stack(&project, &project.stack(&selected, &plan)?)?;
+        exposure(&stored, &networks).apply(&project, &mut stack);
         if purpose != Purpose::Restart {
             let frees_ports = !orphans.is_empty();
             let stack = branch::for_checks(stack.clone(), branch.as_ref());
@@ -330,6 +336,11 @@ impl Prepared {
         }
         Ok(())
     }
+}
+
+fn exposure<'a>(stored: &'a StoredProject, networks: &'a Networks) -> Exposure<'a> {
+    let (deployed, internal) = (stored.specs(), &networks.internal);
+    Exposure { deployed, internal }
 }
 
 /// The refusals for data that would be replaced, and with `orphans` for data that would be left.

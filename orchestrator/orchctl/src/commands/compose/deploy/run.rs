@@ -20,11 +20,11 @@ use crate::commands::compose::data::given_path;
 use crate::commands::compose::tool::Tool;
 use crate::commands::compose::{Cluster, has_terminal, plans};
 
-use crate::commands::{task, warn};
+use crate::commands::{ports, task, warn};
 use crate::container_options::split_words;
 use crate::model::{Created, Service};
 use crate::output;
-use crate::project::{ANONYMOUS, MAX_NAME, ONE_OFF, literal};
+use crate::project::{ANONYMOUS, Exposure, MAX_NAME, ONE_OFF, literal};
 use crate::shell::{self, End, Session, Signals};
 use crate::spec::endpoint_options;
 use crate::stack::NAMESPACE;
@@ -37,6 +37,7 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
     }
     let (spec, prepared) = deploy_dependencies(cluster, flags, args).await?;
     let mut spec = one_off(spec, args)?;
+    warn(&limit_ports(&mut spec, &prepared)?);
     let (container, mut entries) = (
         &mut spec.task_template.container_spec,
         args.process.env.clone(),
@@ -101,8 +102,9 @@ async fn deploy_dependencies(
     let mut own = None;
     let prepare = async || {
         let mut prepared = given_path::prepare(cluster, flags, up()).await?;
-        prepared.send(cluster).await?;
         let name = prepared.project.cluster_name(key);
+        confirm_ports(&cluster.client, &prepared, &name, args).await?;
+        prepared.send(cluster).await?;
         let service = prepared
             .stack
             .services
@@ -131,6 +133,33 @@ async fn deploy_dependencies(
     };
     plans::run(&cluster.client, prepare).await?;
     own.with_context(|| format!("no such service: {key}"))
+}
+
+/// Checks the ports of the job for the service `name`, and those of its dependencies.
+async fn confirm_ports(
+    client: &Client,
+    prepared: &Prepared,
+    name: &str,
+    args: &ComposeRun,
+) -> Result<()> {
+    let mut specs = Vec::new();
+    for service in &prepared.stack.services {
+        let mut spec = service.spec.clone();
+        if service.name == name {
+            spec = one_off(spec, args)?;
+            limit_ports(&mut spec, prepared)?;
+        }
+        specs.push(spec);
+    }
+    ports::confirm(client, &Vec::from_iter(&specs), args.yes).await
+}
+
+/// Gives the job's ports, which are all new, their defaults. Returns the notices about them.
+fn limit_ports(job: &mut ServiceSpec, prepared: &Prepared) -> Result<Vec<String>> {
+    let (deployed, internal) = (Vec::new(), &prepared.networks.internal);
+    let found = Exposure { deployed, internal }.apply_to(job);
+    ensure!(found.refusals.is_empty(), found.refusals.join("\n"));
+    Ok(found.notices)
 }
 
 /// Fails if the name of `--name` would not lead to the new task.

@@ -1,7 +1,6 @@
 //! `compose up`.
 
 use anyhow::{Result, anyhow};
-use orch_api_types::orch::PlannedPort;
 use orch_project::Names;
 use orch_project::request::{Deployment, Operation, Verb};
 
@@ -29,7 +28,7 @@ pub async fn run(
     if is_dry_run {
         let prepared = Prepared::new(cluster, flags, args, Purpose::DryRun).await?;
         print_warnings(cluster, &prepared).await;
-        ports::confirm(client, planned_ports(&prepared), true).await?;
+        ports::confirm(client, &prepared.stack.specs(), true).await?;
         dry_run::deployment(client, &request(&prepared, args)?, &prepared.stack).await?;
         return prepared.describe();
     }
@@ -38,7 +37,7 @@ pub async fn run(
         let mut prepared = Box::pin(Prepared::new(cluster, flags, args, Purpose::Up)).await?;
         print_warnings(cluster, &prepared).await;
         if latest.is_none() {
-            ports::confirm(client, planned_ports(&prepared), args.yes).await?;
+            ports::confirm(client, &prepared.stack.specs(), args.yes).await?;
         }
         Files::confirm(&args.sync)?;
         prepared.send(cluster).await?;
@@ -83,16 +82,7 @@ pub async fn run(
 
 async fn print_warnings(cluster: &Cluster, prepared: &Prepared) {
     warn(&safeguards::warnings(prepared));
-    let deployed = prepared.stored.services.values();
-    let deployed = Vec::from_iter(deployed.map(|service| &service.spec));
-    warn_of_risks(&cluster.client, &prepared.stack, &deployed).await;
-}
-
-fn planned_ports(prepared: &Prepared) -> Vec<PlannedPort> {
-    let services = prepared.stack.services.iter();
-    services
-        .flat_map(|service| ports::planned(&service.spec))
-        .collect()
+    warn_of_risks(&cluster.client, &prepared.stack, &prepared.stored.specs()).await;
 }
 
 fn request(prepared: &Prepared, args: &ComposeUp) -> Result<Submission> {

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use orch_api_types::NetworkRequest;
 use orch_api_types::orch::Restriction;
 use orch_common::labels::policy::ONLY;
+use orch_project::Names;
 
 use super::deploy::prepare::Purpose;
 use crate::client::{self, Client, segment};
@@ -24,6 +25,8 @@ pub struct Networks {
     steps: Vec<Step>,
     /// The names of those that the files declare, but that exist outside of the project.
     shared: Vec<String>,
+    /// The names of the internal ones, once the steps are done.
+    pub internal: Names,
     pub refusals: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -97,7 +100,20 @@ impl Networks {
             }
         }
         networks.check_subnets(project, &all);
+        networks.find_internal(&all);
         Ok(networks)
+    }
+
+    fn find_internal(&mut self, all: &[NetworkRequest]) {
+        let existing = all.iter().filter(|it| it.scope == "swarm" && it.internal);
+        self.internal = existing.map(|network| network.name.clone()).collect();
+        for step in &self.steps {
+            if let Step::Create(network) | Step::Recreate(network) = step {
+                self.internal.remove(&network.name);
+                self.internal
+                    .extend(network.internal.then(|| network.name.clone()));
+            }
+        }
     }
 
     /// The networks of single nodes do not count: one that Docker Compose has made is removed.
