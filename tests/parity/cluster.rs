@@ -41,6 +41,11 @@ impl Cluster {
         cluster.docker(&format!(
             "swarm init --task-history-limit 100 --advertise-addr {address}"
         ))?;
+        if daemon == Daemon::Orchd {
+            // With its default, orchd never parts a task from its data, so nothing would compare.
+            let like_swarm = lab::orchctl(manager).words("swarm update --volumes prefer");
+            like_swarm.ok()?;
+        }
         let token = cluster.docker("swarm join-token --quiet worker")?;
         for worker in [home, spare] {
             let join = lab::docker(worker, daemon).words("swarm join --token");

@@ -196,7 +196,7 @@ fn unfit_node_loses_its_stateless_tasks_and_keeps_those_with_data() -> Result<()
         scene.create("web", &format!("-p {WEB}:80"), "/etc")?;
         let db = scene.create(
             "db",
-            &format!("-p {DB}:80 --mount src=db,dst=/data"),
+            &format!("-p {DB}:80 -l orch.volumes=prefer --mount src=db,dst=/data"),
             "/data",
         )?;
         stage.script(&db, "echo kept > /data/hostname")?;

@@ -112,7 +112,8 @@ fn tasks_of_a_host_that_is_cut_off_are_replaced_and_end_when_it_returns() -> Res
         stage.orchctl(n1, gone)?;
         let gone = stage.running("gone", 1)?.remove(0);
         let db = "service create --detach --name db --constraint node.hostname==n3 \
-                  --mount src=db,dst=/data --label orch.host-loss-delay=1h redis:7";
+                  --mount src=db,dst=/data --label orch.volumes=prefer \
+                  --label orch.host-loss-delay=1h redis:7";
         stage.orchctl(n1, db)?;
         let db = stage.running("db", 1)?.remove(0);
         stage.orchctl(n1, "service update -d --constraint-rm node.hostname==n3 db")?;

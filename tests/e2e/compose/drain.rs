@@ -13,7 +13,6 @@ fn drain_keeps_the_database_until_its_worker_has_stopped() -> Result<()> {
         let host = stage.host(1)?;
         let project = project(host, "worker")?;
         let typed = |script: &str| stage.typed(host, &project, script);
-        stage.orchctl(host, "swarm update --volumes move")?;
         stage.orchctl(host, "node update --availability pause n1")?;
         typed("orchctl compose up -d --wait")?;
         stage.orchctl(host, "node update --availability active n1")?;

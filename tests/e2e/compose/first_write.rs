@@ -13,7 +13,6 @@ fn drain_moves_what_a_task_writes_as_it_stops() -> Result<()> {
         let host = stage.host(1)?;
         let project = project(host, "dump")?;
         let typed = |script: &str| stage.typed(host, &project, script);
-        stage.orchctl(host, "swarm update --volumes move")?;
         stage.orchctl(host, "node update --availability pause n1")?;
         typed("mkdir state; echo local >state/README; orchctl compose up -d")?;
         stage.orchctl(host, "node update --availability active n1")?;

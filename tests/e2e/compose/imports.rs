@@ -66,7 +66,6 @@ fn local_files_replace_a_lost_volume_only_after_it_is_forgotten() -> Result<()> 
         let host = stage.host(1)?;
         let project = project(host, "import")?;
         let typed = |script: &str| stage.typed(host, &project, script);
-        stage.orchctl(host, "swarm update --volumes move")?;
         stage.orchctl(host, "node update --availability pause n1")?;
         typed("mkdir stated; echo rows >stated/table; orchctl compose up -d")?;
         typed("orchctl compose down")?;

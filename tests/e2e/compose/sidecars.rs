@@ -86,7 +86,6 @@ impl Scene<'_> {
         self.await_output("orchctl node ls | grep -c Ready", "2")?;
         self.typed(
             ". ./keys.sh
-            orchctl swarm update --volumes move
             orchctl node update --availability pause n2
             orchctl compose up -d intranet stranger
             orchctl node update --availability active n2

@@ -144,7 +144,7 @@ pub fn follow_the_cluster(stage: &Stage, access: &Access) -> Result<()> {
 
 fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
     let create = "service create -q --name db --constraint node.hostname==n1 --init \
-                  --mount src=db,dst=/data busybox:1.35 sleep 1d";
+                  -l orch.volumes=prefer --mount src=db,dst=/data busybox:1.35 sleep 1d";
     stage.orchctl(manager, create)?;
     let update = "service update -d --constraint-rm node.hostname==n1 \
                   --constraint-add node.hostname==n2 db";

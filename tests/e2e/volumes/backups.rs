@@ -127,14 +127,11 @@ fn recover_a_lost_disk(operator: &Operator<'_>) -> Result<()> {
         host.socket(lab::Daemon::Engine).display()
     );
     operator.run("orchctl volume backup keys && orchctl service scale kv=0")?;
-    // The engine's prune fails if the node removes the task's container at the same time.
+    // A removal fails if the node removes the task's container at the same time.
     let containers = format!("{docker} ps -aq -f label=com.docker.swarm.service.name=kv");
     operator.will_say(&format!("echo \"left: [$({containers})]\""), &["left: []"])?;
-    operator.run(&format!(
-        "{docker} container prune --force
-         {docker} volume rm keys log
-         orchctl service scale -d kv=1"
-    ))?;
+    operator.destroy(host, "keys log")?;
+    operator.run("orchctl service scale -d kv=1")?;
     for volume in ["keys", "log"] {
         operator.will_say(&format!("orchctl volume inspect {volume}"), &["missing"])?;
     }
@@ -156,8 +153,7 @@ fn recover_a_failed_replica(operator: &Operator<'_>) -> Result<()> {
            busybox:1.35 sh -c 'until test -e /fail -o x$BAD_SLOT = x1; do sleep 1; done; exit 1'
          orchctl exec shard.2 sh -c 'echo saved >/data/file'",
     )?;
-    let engine = operator.owner("shard-2")?.socket(lab::Daemon::Engine);
-    let docker = format!("docker -H unix://{}", engine.display());
+    let owner = operator.owner("shard-2")?;
     operator.run(
         "orchctl volume backup shard-2
          ! orchctl service update -q --env-add 'BAD_SLOT={{.Task.Slot}}' shard
@@ -166,10 +162,7 @@ fn recover_a_failed_replica(operator: &Operator<'_>) -> Result<()> {
     )?;
     let running = "echo $(orchctl service ps -q -f desired-state=running shard | wc -l) running";
     operator.will_say(running, &["0 running"])?;
-    operator.run(&format!(
-        "{docker} container prune --force
-         {docker} volume rm shard-2"
-    ))?;
+    operator.destroy(owner, "shard-2")?;
     operator.will_say("orchctl volume inspect shard-2", &["missing"])?;
     operator.says("! orchctl volume rm shard-3 2>&1", &["in use by shard"])?;
     operator.says(
@@ -199,7 +192,7 @@ fn recover(operator: &Operator<'_>, lost: Host, saved: &str) -> Result<()> {
     same(&inside(operator.owner("db")?, "db", LISTING)?, saved)?;
     host::set_link(lost, true)?;
     let containers = format!(
-        "docker -H unix://{} ps -q | wc -l",
+        "docker -H unix://{} ps -q -f label=com.docker.swarm.task | wc -l",
         lost.socket(lab::Daemon::Engine).display()
     );
     operator.will_say(&format!("echo $({containers}) running"), &["0 running"])?;
@@ -215,7 +208,7 @@ fn new_cluster(operator: &Operator<'_>, repository: &str, saved: &str) -> Result
     let host = operator.manager;
     lab::start(host, lab::Daemon::Orchd)?;
     operator.run(&format!(
-        "orchctl swarm init --volumes move --advertise-addr {}",
+        "orchctl swarm init --advertise-addr {}",
         host.address()
     ))?;
     operator.add_repository(repository, "")?;

@@ -78,6 +78,38 @@ fn sleeping_volumes_and_their_old_copies_survive_a_prune_at_the_engine() -> Resu
 }
 
 #[test]
+fn unused_volume_survives_a_prune_and_gets_no_second_writer() -> Result<()> {
+    in_lab(Options::swarm(1), |stage| {
+        let manager = stage.host(1)?;
+        let (operator, docker) = (&Operator { stage, manager }, engine(manager));
+        let proxied = format!(
+            "docker -H unix://{}",
+            manager.socket(Daemon::Orchd).display()
+        );
+        operator.run(
+            "orchctl service create -q --name db --init --mount src=db,dst=/data \
+             busybox:1.35 sleep 1d
+             orchctl exec db.1 sh -c 'echo kept >/data/rows'; orchctl service scale db=0",
+        )?;
+        prune(operator, manager, "db")?;
+        import_images(manager)?;
+        operator.says(&format!("! {proxied} volume rm db"), &["a service mounts"])?;
+        operator.run(&format!(
+            "{docker} run -d --name old --init -v db:/data busybox:1.35 sleep 1d
+             orchctl service scale -d db=1"
+        ))?;
+        operator.will_say("orchctl why db", &["docker stop old"])?;
+        operator.run(&format!("{docker} rm -f old"))?;
+        operator.will_say("orchctl exec db.1 cat /data/rows", &["kept"])?;
+        operator.run("orchctl service rm db")?;
+        prune(operator, manager, "db")?;
+        operator.run(&format!("{proxied} volume rm db"))?;
+        operator.says("! orchctl volume inspect db", &["not found"])?;
+        prune(operator, manager, "")
+    })
+}
+
+#[test]
 fn removal_that_one_node_would_refuse_changes_nothing() -> Result<()> {
     in_lab(Options::swarm(2), |stage| {
         let (manager, worker) = (stage.host(1)?, stage.host(2)?);

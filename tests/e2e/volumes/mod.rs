@@ -7,6 +7,7 @@ mod failed_nodes;
 mod guards;
 mod hooks;
 pub mod moves;
+mod pauses;
 mod records;
 mod rehearsal;
 mod verification;
@@ -87,6 +88,27 @@ impl Operator<'_> {
             ensure!(is_measured && volume["Installing"] == false, "{volume}");
             lab::host::find(volume["Copies"][0]["Node"].as_str().unwrap_or_default())
         })
+    }
+
+    /// Deletes tracked volumes behind orchd's back, once no task has them. orchd is stopped
+    /// meanwhile, because it would replace the container that holds them.
+    pub fn destroy(&self, host: Host, volumes: &str) -> Result<()> {
+        let docker = format!("docker -H unix://{}", host.socket(Daemon::Engine).display());
+        let tasks = format!(
+            "for name in {volumes}; do
+                {docker} ps -q -f volume=$name -f label=com.docker.swarm.task.id
+            done"
+        );
+        self.will_say(&format!("echo \"left: [$({tasks})]\""), &["left: []"])?;
+        host.signal(Daemon::Orchd, "STOP")?;
+        let removed = self.run(&format!(
+            "for name in {volumes}; do
+                {docker} ps -aq -f volume=$name | xargs -r {docker} rm -f
+                {docker} volume rm $name
+            done"
+        ));
+        host.signal(Daemon::Orchd, "CONT")?;
+        removed.map(drop)
     }
 
     /// Creates the secret `offsite`, as an editor on Windows saves it.

@@ -29,7 +29,6 @@ pub fn play(with_old_rsync: &[usize]) -> Result<()> {
         for number in with_old_rsync {
             use_old_rsync(stage.host(*number)?)?;
         }
-        operator.run("orchctl swarm update --volumes move")?;
         operator.run("orchctl node update --availability drain n1")?;
         lab::on_all(&stage.cluster.hosts()[1..], |host| {
             MMAP_WRITER.import_into(host)
@@ -114,7 +113,7 @@ fn only_orchctl_deletes(operator: &Operator<'_>, source: Host, target: Host) -> 
         target.socket(lab::Daemon::Orchd).display()
     );
     operator.will_say(
-        &format!("echo $({proxied} ps -aq | wc -l) containers"),
+        &format!("echo $({proxied} ps -aq -f label=com.docker.swarm.task | wc -l) containers"),
         &["0 containers"],
     )?;
     operator.says(
@@ -212,11 +211,7 @@ fn missing_data_is_not_replaced(operator: &Operator<'_>) -> Result<()> {
     ))?;
     let owner = operator.owner("kv")?;
     operator.run("orchctl service scale kv=0")?;
-    let engine = engine(owner);
-    operator.will_say(
-        &format!("{engine} volume rm kv && echo removed"),
-        &["removed"],
-    )?;
+    operator.destroy(owner, "kv")?;
     operator.run("orchctl service scale -d kv=1")?;
     operator.will_say(
         "orchctl why kv",

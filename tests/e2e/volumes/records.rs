@@ -156,9 +156,7 @@ impl Scene<'_> {
             self.on(host).run("orchctl swarm leave --force")?;
         }
         let address = operator.manager.address();
-        operator.run(&format!(
-            "orchctl swarm init --volumes move --advertise-addr {address}"
-        ))?;
+        operator.run(&format!("orchctl swarm init --advertise-addr {address}"))?;
         let token = operator.run("orchctl swarm join-token -q worker")?;
         let join = format!("orchctl swarm join --token {} {address}:2377", token.trim());
         self.on(source).run(&join)?;
@@ -185,12 +183,7 @@ impl Scene<'_> {
             "orchctl service scale -d db=0; rm {}/hold",
             self.out
         ))?;
-        let socket = source.socket(Daemon::Engine);
-        let prune = format!(
-            "docker -H unix://{} volume rm db && echo removed",
-            socket.display()
-        );
-        operator.will_say(&prune, &["removed"])?;
+        operator.destroy(source, "db")?;
         target.signal(Daemon::Orchd, "CONT")?;
         operator.run("orchctl service scale -d db=1")?;
         let kept = format!("{} has an incomplete copy", target.name());

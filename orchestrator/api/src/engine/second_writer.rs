@@ -1,7 +1,7 @@
 //! Keeps Docker Compose from starting a second copy of a project on that project's data.
 //!
-//! `docker` shares its contexts with `orchctl`, so `docker compose up` typed by habit reaches a
-//! node. Compose does not recognize tasks, and would run another database on the same files.
+//! `docker compose up` can reach a node through a context. Compose does not recognize tasks, and
+//! would run another database on the same files.
 
 use std::collections::BTreeMap;
 

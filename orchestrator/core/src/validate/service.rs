@@ -6,14 +6,13 @@ use super::{Verdict, container, invalid, namespaces, unimplemented};
 use crate::base::ids::NetworkId;
 use crate::objects::options::container::NO_NETWORK;
 use crate::objects::options::cron::{self};
-use crate::objects::options::files::FilesMode;
 use crate::objects::options::policy;
 use crate::objects::options::primary::PRIMARY;
 use crate::objects::options::sleep::AFTER;
 use crate::objects::options::update::CANARY;
 use crate::objects::options::volumes::Consistency;
 use crate::objects::schedule::Schedule;
-use crate::objects::service::{PublishMode, ServiceMode, UpdateConfig, UpdateOrder};
+use crate::objects::service::{PublishMode, ServiceMode, UpdateConfig};
 use crate::objects::task::{NetworkAttachmentConfig, Placement, ResourceAmounts, Resources};
 use crate::objects::{ServiceSpec, TaskSpec};
 
@@ -85,9 +84,6 @@ fn sleep(spec: &ServiceSpec) -> Verdict {
         "host-mode ports or the host network: their connections cannot be held"
     } else if spec.options().volumes.method.consistency == Consistency::Hook {
         "a backup hook, which needs a running task: use the consistency \"pause\""
-    } else if has_untracked_data(spec) {
-        "a volume and the order start-first, with which a task can wake without its data: use \
-         stop-first, or accept that with the label orch.volumes=prefer"
     } else {
         return Ok(());
     };
@@ -110,21 +106,6 @@ fn primary(spec: &ServiceSpec) -> Verdict {
         return Ok(());
     };
     invalid(format!("label {PRIMARY} cannot be used with {obstacle}"))
-}
-
-/// Whether a volume gets the policy `prefer` only because two tasks may write to it.
-fn has_untracked_data(spec: &ServiceSpec) -> bool {
-    let mut configs = spec.update.iter().chain(&spec.rollback);
-    let has_data = spec.task.container.mounts.iter().any(|mount| {
-        mount.holds_state()
-            && mount.local_volume().is_some()
-            && mount
-                .files()
-                .is_none_or(|files| files.mode != FilesMode::Files)
-    });
-    has_data
-        && spec.options().volumes.policy.is_none()
-        && configs.any(|config| config.order == UpdateOrder::StartFirst)
 }
 
 /// A canary runs beside the stable task of its slot, possibly on the same node.

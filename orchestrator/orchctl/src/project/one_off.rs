@@ -3,9 +3,10 @@
 //! One that no service mounts has a volume for this command alone. So the command sees the current
 //! local files, and all that is new in the volume afterwards is its own work.
 
-use orch_common::host_path::is_on_every_node;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+use orch_common::host_path::is_on_every_node;
 
 use super::Project;
 use super::directory::{Kind, Shipment};

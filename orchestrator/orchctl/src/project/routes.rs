@@ -36,7 +36,7 @@ impl Project {
         }
     }
 
-    /// Even a read-only volume counts as state, because it could not move with `start-first`.
+    /// Even a read-only volume counts as state, because it ties both tasks to one node.
     fn is_stateless(&self, service: &str, plan: &Plan) -> bool {
         self.planned_mounts(service, plan)
             .iter()

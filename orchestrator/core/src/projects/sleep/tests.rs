@@ -403,12 +403,13 @@ fn small_stack_does_not_overtake_one_that_has_waited_long_for_memory() {
 }
 
 #[test]
-fn service_whose_volume_cannot_be_tracked_sleeps_only_with_consent() {
+fn volume_of_a_sleeper_that_starts_first_is_tracked() {
     let mut db = with_volume(spec("shop_db", ""), "data");
     db.update = Some(UpdateConfig {
         order: UpdateOrder::StartFirst,
         ..UpdateConfig::default()
     });
-    assert!(crate::validate::service_spec(&db).is_err());
-    crate::validate::service_spec(&with_labels(db, &[("orch.volumes", "prefer")])).unwrap();
+    let mut scene = Scene::new(1);
+    scene.deploy(db);
+    assert!(scene.bench.state.volume_by_name("data").is_some());
 }

@@ -1,6 +1,6 @@
 //! A project's backups and automatic recovery.
 
-use orch_common::labels::volumes::{BACKUP, KEEP, RECOVER_MAX_LOSS, REPOSITORY};
+use orch_common::labels::volumes::{BACKUP, KEEP, MOUNTS, POLICY, RECOVER_MAX_LOSS, REPOSITORY};
 
 use super::*;
 use crate::args::ProtectionFlags;
@@ -50,6 +50,27 @@ fn all_data_is_protected_but_a_volume_for_each_replica_is_not_recovered() {
 }
 
 #[test]
+fn start_first_keeps_the_policy_and_the_backups() {
+    let overlapping = json!({"deploy": {"update_config": {"order": "start-first"}}});
+    let project = protected(&json!({"db": with(&["a"], overlapping)}));
+    assert_eq!(having(&project, POLICY), "db");
+    assert_eq!(having(&project, BACKUP), "db");
+}
+
+#[test]
+fn written_host_path_keeps_its_task_unless_the_file_says_otherwise() {
+    let project = protected(&json!({
+        "db": mounts(&["/srv/pg"]),
+        "reader": mounts(&["/srv/pg:ro"]),
+        "proxy": mounts(&["/var/run/docker.sock", "/etc/localtime"]),
+        "cache": with(&["/srv/cache"], labeled(POLICY, "prefer")),
+        "web": with(&["/mnt/nfs"], labeled("orch.host-loss-delay", "30s")),
+        "agent": with(&["/var/log"], json!({"deploy": {"mode": "global"}})),
+    }));
+    assert_eq!(having(&project, MOUNTS), "db");
+}
+
+#[test]
 fn one_user_of_a_volume_rules_out_recovery_for_all() {
     let pinned = json!({"deploy": {"placement": {"constraints": ["node.hostname == n1"]}}});
     for (other, reason) in [
@@ -85,7 +106,6 @@ fn one_user_of_a_volume_rules_out_recovery_for_all() {
 
 #[test]
 fn data_that_gets_no_backup_is_listed_with_the_reason() {
-    let overlapping = json!({"deploy": {"update_config": {"order": "start-first"}}});
     for (service, gap) in [
         (
             with(&["a"], json!({"x-orch": {"backup": false}})),
@@ -94,10 +114,6 @@ fn data_that_gets_no_backup_is_listed_with_the_reason() {
         (
             with(&["a"], json!({"deploy": {"mode": "global"}})),
             "p_a (db is global)",
-        ),
-        (
-            with(&["a"], overlapping),
-            "p_a (db has the order start-first)",
         ),
         (
             mounts(&["/srv", "/etc/localtime"]),
