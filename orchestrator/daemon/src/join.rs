@@ -31,10 +31,12 @@ impl Joining {
         let token: JoinToken = request.token.parse()?;
         let interfaces = address::interfaces()?;
         let managers = find(&request.remote_addrs).await?;
-        let (admission, terms) = Admission::reach(managers, token).await?;
+        let reached = Admission::reach(managers, token).await;
+        let (mut admission, terms) = reached.map_err(suspect_hiding_network)?;
         let addresses = request
             .addresses
             .find(&interfaces, Some(admission.manager()))?;
+        admission.announce(addresses.data_path);
         let source = terms.source.as_ref();
         nat::check_join(addresses.data_address(), source)?;
         let warning = source
@@ -83,6 +85,21 @@ impl Joining {
             .map_err(|error| LifecycleError::Failed(format!("{error:#}")))?;
         Ok((stored, admitted.credentials))
     }
+}
+
+/// A manager whose network contains this host's address sends its answers to that network.
+fn suspect_hiding_network(mut error: RpcError) -> RpcError {
+    if let RpcError::Unreachable {
+        kind: io::ErrorKind::TimedOut,
+        reason,
+        ..
+    } = &mut error
+    {
+        reason.push_str(
+            ". Check its firewall, and that no network of the cluster contains this host's address",
+        );
+    }
+    error
 }
 
 /// Looks up the managers that the user named.

@@ -28,6 +28,7 @@ pub struct Admission {
     managers: Vec<SocketAddr>,
     token: JoinToken,
     reached: Reached,
+    data_address: Option<IpAddr>,
 }
 
 /// A connection to a manager.
@@ -81,8 +82,14 @@ impl Admission {
             managers,
             token,
             reached,
+            data_address: None,
         };
         Ok((admission, terms))
+    }
+
+    /// Names the host's data address, which the leader may refuse.
+    pub fn announce(&mut self, data_address: IpAddr) {
+        self.data_address = Some(data_address);
     }
 
     /// The manager that was found.
@@ -97,7 +104,13 @@ impl Admission {
         let csr = key.request()?;
         let deadline = Instant::now() + PATIENCE;
         let answer = loop {
-            let asked = self.reached.issue(&self.token, csr.clone(), availability);
+            let request = IssueCertificateRequest {
+                token: self.token.to_string(),
+                csr: csr.clone(),
+                availability: availability_name(availability).to_owned(),
+                data_address: String::from_iter(self.data_address.map(|ip| ip.to_string())),
+            };
+            let asked = self.reached.issue(request);
             match asked.await {
                 Err(error) if error.may_pass() && Instant::now() < deadline => {
                     tracing::info!(%error, "asking to join again");
@@ -161,7 +174,11 @@ impl Reached {
     /// Without a key to sign, the manager only checks the token.
     async fn terms(&self, token: &JoinToken) -> Result<Terms, RpcError> {
         let sent = SystemTime::now();
-        let answer = self.issue(token, Vec::new(), Availability::Active).await?;
+        let request = IssueCertificateRequest {
+            token: token.to_string(),
+            ..IssueCertificateRequest::default()
+        };
+        let answer = self.issue(request).await?;
         let clock = ClockOffset::of_call(sent, SystemTime::now(), answer.time_ms);
         let range = |text: &String| {
             let bad = |_| RpcError::BadAnswer(format!("{text} is not a range of addresses"));
@@ -185,15 +202,8 @@ impl Reached {
 
     async fn issue(
         &self,
-        token: &JoinToken,
-        csr: Vec<u8>,
-        availability: Availability,
+        request: IssueCertificateRequest,
     ) -> Result<IssueCertificateResponse, RpcError> {
-        let request = IssueCertificateRequest {
-            token: token.to_string(),
-            csr,
-            availability: availability_name(availability).to_owned(),
-        };
         let mut client = self.client.clone();
         in_time(async { Ok(client.issue_certificate(request).await?.into_inner()) }).await
     }

@@ -8,6 +8,7 @@ mod size;
 use std::time::Duration;
 
 pub use digest::{Blob, Digest, InvalidDigest};
+pub use ipnet::IpNet;
 pub use range::{
     MAX_BANS, is_bannable, parse_ban_range, parse_listed_range, parse_range, show_range,
 };

@@ -177,7 +177,7 @@ fn failed_runs_are_continued(stage: &Stage) -> Result<()> {
     let swarm = stage.host(1)?.api(Daemon::Orchd).want("/swarm")?;
     contains(
         &swarm["Spec"]["Labels"].to_string(),
-        &[r#"{"orch.volumes":"move"}"#],
+        &[r#"{"orch.volumes":"move","orch.volumes.mounts":"wait"}"#],
     )
 }
 

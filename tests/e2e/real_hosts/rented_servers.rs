@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use orch_lab::lab::environment::{Firewall, IPTABLES_FILE};
-use orch_lab::lab::wiring::clouds::reserved_address;
+use orch_lab::lab::wiring::clouds::{VPC_NEIGHBORS, reserved_address};
 use orch_lab::lab::{Nat, Options, PRIVATE_ADDRESS, servers};
 use orch_lab::story::stage::Stage;
 
@@ -25,7 +25,8 @@ const LOCK_APT: &str = "systemd-run --unit=first-boot -p Type=notify -p NotifyAc
     python3 -c 'import fcntl, os, signal; file = open(\"/var/lib/apt/lists/lock\", \"w\"); \
     fcntl.lockf(file, fcntl.LOCK_EX); os.system(\"systemd-notify --ready\"); signal.pause()'";
 /// Releases the lock as soon as `node add` waits for it.
-const ADD_WHILE_LOCKED: &str = r#"orchctl node add --yes ubuntu@n2 2>&1 | while read -r line; do
+const ADD_WHILE_LOCKED: &str = r#"orchctl node add --yes --encrypt-networks=false ubuntu@n2 2>&1 |
+while read -r line; do
     echo "$line"
     case $line in *"locked apt"*) ssh -n ubuntu@n2 sudo systemctl stop first-boot ;; esac
 done"#;
@@ -68,27 +69,21 @@ fn server_with_a_site_grows_to_three_in_plain_text_and_is_then_encrypted() -> Re
             "orchctl node add --yes ubuntu@n1",
             &[
                 "Docker Compose runs blog on n1",
-                "in plain text",
+                "with encrypted networks",
                 "Nodes: 1",
             ],
         )?;
+        stage.on_laptop("orchctl network update --encrypted=false ingress", &[])?;
         stage.on_laptop(
             "docker -c orchd node ls; orchctl why",
             &["Leader", "no problems"],
         )?;
         firewalls_are_opened_by_hand(stage)?;
-        let warned = new_server_joins_in_plain_text(stage)?;
-
-        stage.on_laptop(
-            &format!("! {}", on_terminal(ADD_ALL)),
+        let warned = stage.on_laptop(
+            &format!("! {ADD_ALL} --yes"),
             &["in plain text", "Nothing was changed"],
         )?;
-        let problem = stage.on_laptop("orchctl why || true", &["sends plain text"])?;
-        stage.on_laptop(
-            hint(&problem, "not encrypted; run")?,
-            &["--encrypted ingress"],
-        )?;
-        stage.on_laptop(hint(&problem, "accept this")?, &[])?;
+        new_server_joins_in_plain_text(stage)?;
         stage.on_laptop("orchctl why", &["no problems"])?;
         let grown = stage.on_laptop(
             &on_terminal(ADD_ALL),
@@ -149,15 +144,14 @@ fn firewalls_are_opened_by_hand(stage: &Stage) -> Result<()> {
         .try_for_each(|number| as_root(stage, number, hint(&refusal, &format!("n{number} has"))?))
 }
 
-fn new_server_joins_in_plain_text(stage: &Stage) -> Result<String> {
+fn new_server_joins_in_plain_text(stage: &Stage) -> Result<()> {
     servers::empty(stage.host(2)?)?;
     as_root(stage, 2, "rm -f /etc/docker/daemon.json")?;
     as_root(stage, 2, LOCK_APT)?;
-    let printed = stage.on_laptop(ADD_WHILE_LOCKED, &["locked apt", "Nodes: 2"])?;
+    stage.on_laptop(ADD_WHILE_LOCKED, &["locked apt", "Nodes: 2"])?;
     let rotates = "tar -c /etc/hostname | docker import - tiny; docker create --name tiny tiny x
         docker inspect -f '{{.HostConfig.LogConfig}}' tiny | grep max-size:10m";
-    as_root(stage, 2, rotates)?;
-    Ok(printed)
+    as_root(stage, 2, rotates)
 }
 
 fn api_port_is_opened_by_hand(stage: &Stage) -> Result<()> {
@@ -224,7 +218,7 @@ fn new_clusters_use_public_addresses(stage: &Stage) -> Result<()> {
         &["behind NAT", "no problems"],
     )?;
     leave()?;
-    stage.on_laptop(&on_terminal(&format!("{add} safe")), &["Nodes: 2"])?;
+    stage.on_laptop(&format!("{add} safe"), &["Nodes: 2"])?;
     stage
         .on_laptop("orchctl network ls", &["ENCRYPTED"])
         .map(drop)
@@ -248,6 +242,26 @@ fn servers_at_reserved_ips_advertise_their_own_public_addresses() -> Result<()> 
         stage
             .on_laptop(&format!("{add} ubuntu@n2"), &wanted)
             .map(drop)
+    })
+}
+
+#[test]
+fn networks_leave_the_other_subnets_of_a_vpc_alone() -> Result<()> {
+    let mut options = Options::swarm(1);
+    options.environment.vpc = true;
+    in_lab_with(options, &[], |stage| {
+        let n1 = stage.host(1)?;
+        for (number, neighbor) in VPC_NEIGHBORS.iter().enumerate() {
+            stage.orchctl(n1, &format!("network create -d overlay net{number}"))?;
+            let create = format!("service create -q --init --network net{number} busybox:1.35");
+            stage.orchctl(n1, &format!("{create} sleep 1d"))?;
+            let route = n1.cmd("ip")?.args(["route", "get", neighbor]).ok()?;
+            ensure!(route.contains("dev eth0"), "{route}");
+        }
+        let hiding = "network create -d overlay --subnet 10.0.0.0/16 vpc";
+        let refusal = orch_lab::lab::orchctl(n1).words(hiding).output()?.shown();
+        ensure!(refusal.contains("of node n1"), "{refusal}");
+        Ok(())
     })
 }
 

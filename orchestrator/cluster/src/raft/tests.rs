@@ -107,6 +107,7 @@ fn cluster(interval: u64, trailing: u64) -> Change {
         meta: Meta::default(),
         spec,
         address_pools: Vec::new(),
+        has_named_pool: false,
         subnet_size: 24,
         data_path_port: 4789,
         root_ca: RootCa {

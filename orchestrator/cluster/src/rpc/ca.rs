@@ -129,10 +129,14 @@ fn admit(
     identity: &Identity,
     token: &JoinToken,
     availability: Availability,
+    address: Option<IpAddr>,
 ) -> Result<(), ControlError> {
     let no_cluster = || ControlError::FailedPrecondition("there is no swarm here".to_owned());
     // The token may have been rotated since the request came.
     let role = role_of(tx.cluster().ok_or_else(no_cluster)?, token)?;
+    if let Some(address) = address {
+        control::check_new_address(tx, address)?;
+    }
     control::admit_node(tx, &identity.node, role, availability)
 }
 
@@ -227,8 +231,9 @@ impl ca_server::Ca for Ca {
         response.intermediates = signed.intermediates;
         response.roots = signed.roots;
         let node = identity.node.clone();
+        let address = request.data_address.parse().ok().or(source);
         self.manager
-            .write(move |tx| admit(tx, &identity, &token, availability))
+            .write(move |tx| admit(tx, &identity, &token, availability, address))
             .await
             .map_err(write_refused)?;
         tracing::info!(%node, ?role, "a node joined");

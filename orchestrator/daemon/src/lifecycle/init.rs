@@ -7,8 +7,9 @@ use std::time::SystemTime;
 use ipnet::IpNet;
 use orch_core::base::ids::{ClusterId, NodeId};
 use orch_core::control::{self, InitCluster};
+use orch_core::objects::Cluster;
 use orch_core::objects::node::Role;
-use orch_core::objects::options::cluster::protect_data;
+use orch_core::objects::options::cluster::add_safe_defaults;
 use orchd_cluster::raft::Raft;
 use orchd_trust::pki::ca::{self, CertificateAuthority};
 use orchd_trust::pki::credentials::{Credentials, NodeKey};
@@ -23,9 +24,7 @@ use super::super::state_dir::StoredMembership;
 use super::super::{InitRequest, LifecycleError, Membership, preflight};
 use super::{JOIN_PATIENCE, Owner, Running, failed};
 
-/// Docker's default pool.
-const DEFAULT_POOL: &str = "10.0.0.0/8";
-/// Prefix length of the subnets from that pool.
+/// Prefix length of the subnets from Docker's default pool.
 const DEFAULT_SUBNET_SIZE: u8 = 24;
 
 /// The plan for `swarm init` on this host.
@@ -43,10 +42,7 @@ pub(super) struct Founding {
 impl Founding {
     /// Checks the request against this host.
     pub fn plan(request: &InitRequest, interfaces: &Interfaces) -> Result<Self, LifecycleError> {
-        let mut pools = request.default_addr_pool.clone();
-        if !pools.iter().any(|pool| pool.addr().is_ipv4()) {
-            pools.extend(DEFAULT_POOL.parse::<IpNet>());
-        }
+        let pools = Cluster::pools_with_default(request.default_addr_pool.clone());
         let subnet_size = match request.subnet_size {
             0 => DEFAULT_SUBNET_SIZE,
             size => u8::try_from(size).map_err(|_| {
@@ -69,8 +65,9 @@ impl Owner {
         mut request: InitRequest,
     ) -> Result<NodeId, LifecycleError> {
         self.check_outside()?;
-        protect_data(&mut request.spec.labels);
         let plan = Founding::plan(&request, &address::interfaces()?)?;
+        let data_address = plan.addresses.data_address().advertised;
+        add_safe_defaults(&mut request.spec.labels, data_address);
         let role = preflight::Role {
             data_path_port: plan.data_path_port,
             manager_port: Some(plan.addresses.listen.port()),
@@ -134,7 +131,7 @@ impl Owner {
         let cluster = InitCluster {
             id: identity.cluster.clone(),
             spec: request.spec,
-            address_pools: plan.pools,
+            address_pools: request.default_addr_pool,
             subnet_size: plan.subnet_size,
             data_path_port: plan.data_path_port,
             join_tokens: token::new_tokens(authority.root().digest()),

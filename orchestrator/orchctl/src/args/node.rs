@@ -66,11 +66,15 @@ pub struct NodeAdd {
     /// leads to the managers, and on the first host the one that SSH uses]
     #[arg(long, value_name = "INTERFACE|ADDRESS")]
     pub advertise_addr: Option<String>,
+    /// Address pool for the networks of a new cluster, in CIDR format [default: the end of
+    /// 10.0.0.0/8]
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    pub default_addr_pool: Vec<orch_units::IpNet>,
     /// Check the hosts and show the plan, but change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// Encrypt all networks of a new cluster, and require that of an existing one [default: on
-    /// public addresses, if the plan is confirmed on a terminal]
+    /// public addresses]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub encrypt_networks: Option<bool>,

@@ -295,6 +295,10 @@ pub struct SwarmAdopt {
     /// Move all services
     #[arg(long, conflicts_with = "names")]
     pub all: bool,
+    /// Encrypt all networks of the new cluster. On public addresses, you must choose
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true", value_parser = BoolishValueParser::new())]
+    pub encrypt_networks: Option<bool>,
     /// Maximum time to wait for new tasks before rolling back [default: 5m]
     #[arg(long, value_name = "DURATION")]
     pub wait_timeout: Option<GoDuration>,

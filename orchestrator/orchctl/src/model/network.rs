@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use orch_api_types::Ipam;
+use orch_units::{IpNet, parse_range};
 use serde::Deserialize;
 
 /// The driver option that asks for encryption.
@@ -30,6 +32,8 @@ pub struct Network {
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: bool,
     pub internal: bool,
+    #[serde(rename = "IPAM")]
+    pub ipam: Ipam,
     pub labels: BTreeMap<String, String>,
     pub options: BTreeMap<String, String>,
 }
@@ -43,6 +47,12 @@ impl Network {
     /// Whether it is a cluster network whose packets are not encrypted.
     pub fn is_plain(&self) -> bool {
         self.is_overlay() && !asks_for_encryption(&self.options)
+    }
+
+    /// The ranges that the nodes route to a cluster network.
+    pub fn cluster_subnets(&self) -> impl Iterator<Item = IpNet> {
+        let ranges = self.ipam.config.iter().filter(|_| self.is_overlay());
+        ranges.filter_map(|range| parse_range(&range.subnet))
     }
 
     /// Other drivers accept the option `encrypted` too, and ignore it.

@@ -1,5 +1,4 @@
-//! Whether `node add` encrypts. Public addresses call for it, but a script that was written for an
-//! earlier release has not opened the tunnel's port, and so gets only a warning.
+//! Whether `node add` encrypts. The leader has the guard; this finds out before anything changes.
 
 use orch_common::address::is_public;
 
@@ -14,8 +13,6 @@ pub enum Encryption {
     Enable,
     /// The cluster records that its admin accepts plain text.
     Decline,
-    /// The command goes on with this warning.
-    Warn(String),
     /// The command stops for this reason.
     Refuse(String),
 }
@@ -28,33 +25,48 @@ impl Encryption {
             return Self::Unchanged;
         }
         match request.encrypt_networks {
-            Some(false) if cluster.encrypts.is_none() => Self::Decline,
+            Some(false) if cluster.encrypts != Some(false) => Self::Decline,
             Some(false) => Self::Unchanged,
             Some(true) if is_new => Self::Enable,
             Some(true) => Self::Refuse(format!(
                 "the cluster does not encrypt all networks: first run `{}`",
                 encrypting_commands(cluster)
             )),
-            None if cluster.encrypts == Some(false) || !adds_public_path(hosts, cluster) => {
-                Self::Unchanged
-            }
-            None if is_new && request.is_interactive => Self::Enable,
-            None if request.is_interactive => Self::Refuse(exposure(cluster)),
-            None => Self::Warn(exposure(cluster)),
+            None if cluster.encrypts == Some(false) => Self::Unchanged,
+            None if !needs_decision(hosts, cluster, request) => Self::Unchanged,
+            None if is_new => Self::Enable,
+            None => Self::Refuse(exposure(cluster, request)),
+        }
+    }
+
+    /// What a new cluster is told; `None` if its address decides.
+    pub fn of_new_cluster(&self) -> Option<bool> {
+        match self {
+            Self::Enable => Some(true),
+            Self::Decline => Some(false),
+            Self::Unchanged | Self::Refuse(_) => None,
         }
     }
 }
 
-fn adds_public_path(hosts: &[Host], cluster: &Cluster) -> bool {
+/// Whether the command adds a public path between nodes, or upgrades a cluster that has one.
+fn needs_decision(hosts: &[Host], cluster: &Cluster, request: &Request) -> bool {
     let members = cluster.nodes.iter().filter_map(|node| node.address);
-    let mut addresses = hosts.iter().filter_map(|host| host.address).chain(members);
-    hosts.iter().any(|host| cluster.member(host).is_none()) && addresses.any(is_public)
+    let new = Vec::from_iter(hosts.iter().filter(|host| cluster.member(host).is_none()));
+    let mut addresses = new.iter().filter_map(|host| host.address).chain(members);
+    let upgrades_path = request.upgrade && cluster.nodes.len() > 1;
+    (upgrades_path || !new.is_empty()) && addresses.any(is_public)
 }
 
-fn exposure(cluster: &Cluster) -> String {
+fn exposure(cluster: &Cluster, request: &Request) -> String {
+    let version = if request.upgrade {
+        " with the cluster's version of orchctl"
+    } else {
+        ""
+    };
     format!(
         "traffic between the nodes crosses public addresses in plain text. To encrypt it, open UDP \
-         2377 and run `{}`. To accept that, pass --encrypt-networks=false",
+         2377 and run `{}`{version}. To accept that, pass --encrypt-networks=false",
         encrypting_commands(cluster)
     )
 }

@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use orch_api_types::release::Release;
 use orch_common::address::is_public;
+use orch_units::IpNet;
 
 use super::firewall::{Firewall, MANAGER_PORT};
 
@@ -286,6 +287,10 @@ pub struct Cluster {
     pub has_encrypted_network: bool,
     /// The UDP port of its plain tunnel.
     pub data_path_port: Option<u16>,
+    /// Its address pools.
+    pub pools: Vec<IpNet>,
+    /// The name of the network that has each subnet.
+    pub subnets: BTreeMap<IpNet, String>,
 }
 
 impl Cluster {

@@ -11,6 +11,7 @@ mod upgrade;
 use std::net::IpAddr;
 
 use orch_common::address::is_public;
+use orch_units::IpNet;
 
 pub use encryption::{Encryption, encrypting_commands};
 pub use facts::{Arrival, Cluster, Deb, Host, Member, Membership, Role, Version};
@@ -38,6 +39,8 @@ pub struct Request {
     pub completes_managers: bool,
     /// The flag of that name.
     pub encrypt_networks: Option<bool>,
+    /// The address pools of a new cluster; empty for the default.
+    pub pools: Vec<IpNet>,
     /// Whether the hosts' firewalls are opened.
     pub open_firewall: bool,
     /// Whether a person confirms the plan.
@@ -61,8 +64,10 @@ pub enum Action {
     Create {
         /// The first manager's address.
         address: IpAddr,
-        /// Whether all networks are encrypted.
-        encrypts: bool,
+        /// Whether all networks are encrypted; `None` leaves that to the address.
+        encrypts: Option<bool>,
+        /// Its address pools; empty for the default.
+        pools: Vec<IpNet>,
     },
     /// Joins as a worker, with this address.
     Join(IpAddr),
@@ -87,7 +92,8 @@ pub fn plan(
         if index == 0 && cluster.nodes.is_empty() {
             Action::Create {
                 address,
-                encrypts: encryption == Encryption::Enable,
+                encrypts: encryption.of_new_cluster(),
+                pools: request.pools.clone(),
             }
         } else {
             Action::Join(address)
@@ -126,6 +132,7 @@ pub fn plan(
         refusals.extend(upgrade::join_obstacle(cluster, &upgraded, request.orchctl));
     }
     refusals.extend(closed_firewalls(hosts, cluster, request));
+    refusals.extend(other_pool(cluster, request));
     if let Encryption::Refuse(reason) = encryption {
         refusals.push(reason);
     }
@@ -142,6 +149,15 @@ pub fn plan(
     }
     steps.sort_by_key(|(_, action)| !matches!(action, Action::OpenFirewall(_)));
     Ok(steps)
+}
+
+/// A repeated command may name the pools that its first run has given the cluster.
+fn other_pool(cluster: &Cluster, request: &Request) -> Option<String> {
+    let mut named = request.pools.iter();
+    let pool = named.find(|pool| !cluster.nodes.is_empty() && !cluster.pools.contains(pool))?;
+    Some(format!(
+        "the cluster exists, and {pool} is not one of its pools: omit --default-addr-pool"
+    ))
 }
 
 /// The firewalls that `--open-firewall` could open only until the next boot.
@@ -238,12 +254,19 @@ fn obstacle(host: &Host, earlier: &[Host], cluster: &Cluster) -> Option<String> 
             "the cluster already has a node {name}: rename this host or, if it replaces that \
              node, run `orchctl node rm {name}`"
         ),
-        Membership::Free => return address_obstacle(host, earlier),
+        Membership::Free => return address_obstacle(host, earlier, cluster),
     })
 }
 
-fn address_obstacle(host: &Host, earlier: &[Host]) -> Option<String> {
+fn address_obstacle(host: &Host, earlier: &[Host], cluster: &Cluster) -> Option<String> {
     let address = host.address?;
+    let mut subnets = cluster.subnets.iter();
+    if let Some((range, network)) = subnets.find(|(range, _)| range.contains(&address)) {
+        return Some(format!(
+            "network {network} uses {range}, which hides its address {address} from the nodes: \
+             create that network again with another subnet"
+        ));
+    }
     if let Some(other) = earlier.iter().find(|other| other.address == host.address) {
         return Some(format!(
             "{} has the address {address} too: nodes without an address of their own need a VPN",
@@ -358,13 +381,15 @@ pub fn describe(host: &Host, action: &Action) -> String {
         Action::OpenFirewall(command) => format!("open the firewall: {command}"),
         Action::AdmitUser(user) => format!("add {user} to the group docker"),
         Action::RecordAddress(address) => format!("record {address} as its address for the API"),
-        Action::Create { address, encrypts } => {
-            let more = if *encrypts {
-                " and encrypted networks (UDP 2377)"
+        Action::Create {
+            address, encrypts, ..
+        } => {
+            let more = if *encrypts == Some(true) {
+                ", with encrypted networks (UDP 2377)"
             } else {
                 ""
             };
-            format!("create the cluster at {address}{nat}, with --volumes move{more}")
+            format!("create the cluster at {address}{nat}{more}")
         }
         Action::Join(address) => format!("join as {address}{nat}"),
         Action::Promote => "promote to manager".to_owned(),

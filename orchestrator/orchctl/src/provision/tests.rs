@@ -14,8 +14,13 @@ fn survey(scene: &str) -> (Vec<Host>, Cluster) {
         encrypts: (scene.contains("encrypted") || scene.contains("accepted"))
             .then(|| scene.contains("encrypted")),
         plain_networks: Vec::from_iter(scene.contains("plain").then(|| "back".to_owned())),
+        pools: vec!["10.0.0.0/8".parse().unwrap()],
         ..Cluster::default()
     };
+    if scene.contains("hiding") {
+        let subnet = "10.0.0.2/31".parse().unwrap();
+        cluster.subnets.insert(subnet, "shop_default".to_owned());
+    }
     for (number, words) in (1..).zip(scene.split(',')) {
         let name = format!("n{number}");
         let roles = [
@@ -84,6 +89,11 @@ fn request(flags: &str) -> Request {
         encrypt_networks: flags
             .strip_prefix("--encrypt-networks=")
             .map(|value| value == "true"),
+        pools: Vec::from_iter(
+            flags
+                .strip_prefix("--default-addr-pool=")
+                .map(|pool| pool.parse().unwrap()),
+        ),
         open_firewall: flags == "--open-firewall",
         is_interactive: flags == "terminal",
     }
@@ -95,10 +105,12 @@ fn planned(scene: &str, flags: &str) -> String {
         let verb = match action {
             Action::Prepare => "apt",
             Action::Install(_) => "deb",
-            Action::Create {
-                encrypts: false, ..
-            } => "init",
-            Action::Create { encrypts: true, .. } => "encrypt",
+            Action::Create { pools, .. } if !pools.is_empty() => "pool",
+            Action::Create { encrypts, .. } => match encrypts {
+                None => "init",
+                Some(true) => "encrypt",
+                Some(false) => "plain",
+            },
             Action::OpenFirewall(_) => "open",
             Action::AdmitUser(_) => "group",
             Action::RecordAddress(_) => "record",
@@ -148,7 +160,10 @@ fn plan_has_what_is_left_to_do() {
         ("oracle", "--open-firewall", "open1 deb1 init1"),
         ("nftables", "", "deb1 init1"),
         ("public", "terminal", "deb1 encrypt1"),
-        ("public", "", "deb1 init1"),
+        ("public", "", "deb1 encrypt1"),
+        ("public", "--encrypt-networks=false", "deb1 plain1"),
+        ("", "--default-addr-pool=172.28.0.0/14", "deb1 pool1"),
+        ("leader,", "--default-addr-pool=10.0.0.0/8", "deb2 join2"),
         ("leader nat recorded, nat", "", "deb2 join2 record2"),
         ("leader old nat", "--upgrade", "up1"),
     ];
@@ -173,6 +188,8 @@ fn unsuitable_hosts_are_all_refused_before_any_step() {
         ("unsupported=snap", "", "n1: its Docker is a snap"),
         ("mistyped", "", "10.0.0.1 is neither its own address"),
         ("leader plain, public", "terminal", "network update --encrypted back &&"),
+        ("leader,", "--default-addr-pool=172.28.0.0/14", "is not one of its pools"),
+        ("leader hiding,", "", "n2: network shop_default uses 10.0.0.2/31"),
         ("offline", "", "--advertise-addr"),
         ("ufw, nftables", "--open-firewall", "n2 has nftables with rules of your own: run `nft"),
         ("ip6tables", "--open-firewall", "ip6tables -I $rule; done` there as root, add the same"),
@@ -194,21 +211,24 @@ fn unsuitable_hosts_are_all_refused_before_any_step() {
 }
 
 #[test]
-fn public_addresses_mean_encryption_but_scripts_only_get_a_warning() {
+fn public_addresses_mean_encryption_or_a_decision() {
     #[rustfmt::skip]
     let cases = [
         (",", "terminal", "Unchanged"),
         (",", "--encrypt-networks=true", "Enable"),
         (", public", "terminal", "Enable"),
-        (", public", "", "Warn"),
+        (", public", "", "Enable"),
         (", public", "--encrypt-networks=false", "Decline"),
         ("leader plain public,", "terminal", "Refuse"),
-        ("leader plain public,", "", "Warn"),
+        ("leader plain public,", "", "Refuse"),
+        ("leader plain public old, worker old", "--upgrade", "Refuse"),
+        ("leader plain public old", "--upgrade", "Unchanged"),
+        ("leader plain old, worker old", "--upgrade", "Unchanged"),
         ("leader plain public,", "--encrypt-networks=true", "Refuse"),
         ("leader plain public, worker", "terminal", "Unchanged"),
         ("leader plain accepted, public", "terminal", "Unchanged"),
         ("leader encrypted, public", "--encrypt-networks=true", "Unchanged"),
-        ("leader encrypted plain, public", "--encrypt-networks=false", "Unchanged"),
+        ("leader encrypted plain, public", "--encrypt-networks=false", "Decline"),
     ];
     for (scene, flags, expected) in cases {
         let (hosts, cluster) = survey(scene);

@@ -31,6 +31,7 @@ pub fn cluster(root_ca: RootCa) -> Cluster {
         meta: Meta::default(),
         spec: ClusterSpec::default(),
         address_pools: Vec::new(),
+        has_named_pool: false,
         subnet_size: 24,
         data_path_port: 4789,
         root_ca,

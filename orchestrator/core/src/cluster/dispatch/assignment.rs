@@ -1,10 +1,11 @@
 //! Everything that one node must know and do, as one value.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_common::address::is_public;
 use serde::{Deserialize, Serialize};
 
 use super::probes::{awaited_ports, primary_check};
@@ -78,6 +79,9 @@ pub struct Assignment {
     pub http: Arc<ProxyConfig>,
     /// How often the node must send a heartbeat.
     pub heartbeat_period: Duration,
+    /// Whether the node may move to a public address although a network is plain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_plain_text: bool,
     /// The node's role.
     #[serde(default)]
     pub role: Role,
@@ -115,12 +119,29 @@ differences! {
         level: Option<Level>,
         http: Arc<ProxyConfig>,
         heartbeat_period: Duration,
+        accepts_plain_text: bool,
         role: Role,
         member: Option<u64>,
         trust: Option<Trust>,
         managers: Arc<BTreeMap<NodeId, SocketAddr>>,
     }
     without version, unreadable
+}
+
+impl Assignment {
+    /// Whether the node would begin to send plain text over public addresses, without an admin's
+    /// consent, if it moved from its `current` data address to the `wanted` one.
+    pub fn would_expose(&self, current: IpAddr, wanted: IpAddr) -> bool {
+        let network = &self.network;
+        is_public(wanted)
+            && !self.accepts_plain_text
+            && !network.peers.iter().copied().any(is_public)
+            && network.peers.iter().any(|peer| *peer != current)
+            && !network
+                .networks
+                .keys()
+                .all(|vni| network.is_encrypted(*vni))
+    }
 }
 
 impl Whole for Role {}
@@ -440,6 +461,7 @@ pub(super) fn assemble<'a>(
             false => Arc::default(),
         },
         heartbeat_period: cluster.spec.heartbeat_period,
+        accepts_plain_text: cluster.spec.accepts_plain_text(),
         role: this.serves_as(),
         member: this.manager.as_ref().map(|manager| manager.raft_id),
         trust: common.trust.clone(),

@@ -204,6 +204,7 @@ local_ingress: _,
             // Runs in the task.
             hook: _,
             policy: _,
+            mounts: _,
             schedule: _,
             verify: _,
         } = &labels.options().volumes;

@@ -26,7 +26,7 @@ pub struct InitCluster {
     pub id: ClusterId,
     /// Its settings.
     pub spec: ClusterSpec,
-    /// Address ranges for networks without a subnet of their own.
+    /// The pools that the user has named, for networks without a subnet of their own.
     pub address_pools: Vec<IpNet>,
     /// Prefix length of a network cut from a pool.
     pub subnet_size: u8,
@@ -71,6 +71,7 @@ pub fn set_address_pools(
         return Ok(());
     }
     validate::address_pools(&pools, subnet_size)?;
+    cluster.has_named_pool |= families.contains(&true);
     cluster.address_pools = pools;
     cluster.subnet_size = subnet_size;
     tx.put(cluster);
@@ -84,14 +85,17 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         return Err(ControlError::FailedPrecondition(refusal));
     }
     validate::cluster_spec(&init.spec)?;
-    validate::address_pools(&init.address_pools, init.subnet_size)?;
+    let has_named_pool = init.address_pools.iter().any(|pool| pool.addr().is_ipv4());
+    let address_pools = Cluster::pools_with_default(init.address_pools);
+    validate::address_pools(&address_pools, init.subnet_size)?;
     validate::data_path_port(init.data_path_port)?;
     let unlock_key = unlock_key(&init.spec, None, init.unlock_key)?;
     tx.put(Cluster {
         id: init.id,
         meta: Meta::default(),
         spec: init.spec,
-        address_pools: init.address_pools,
+        address_pools,
+        has_named_pool,
         subnet_size: init.subnet_size,
         data_path_port: init.data_path_port,
         root_ca: init.root_ca,

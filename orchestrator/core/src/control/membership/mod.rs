@@ -1,5 +1,6 @@
 //! Operations on the cluster object, its nodes and its managers.
 
+pub(super) mod admission;
 pub(super) mod backup_schedule;
 pub(super) mod cluster;
 pub(super) mod manager;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orch_common::address::is_public;
-use orch_common::labels::cluster::ENCRYPT_NETWORKS;
 
 use super::{Kind, Problem};
 use crate::base::time::Timestamp;
@@ -111,12 +110,8 @@ pub(super) fn of_networking(state: &State) -> impl Iterator<Item = Problem> {
     }))
 }
 
-/// An admin accepts plain text by turning the default off explicitly, for example because a private
-/// network has global addresses.
 pub(super) fn of_plain_networks(state: &State) -> Option<Problem> {
-    let spec = &state.cluster()?.spec;
-    let is_accepted =
-        spec.labels.contains_key(ENCRYPT_NETWORKS) && !spec.options().encrypt_networks;
+    let is_accepted = state.cluster()?.spec.accepts_plain_text();
     let is_exposed = state.nodes().nth(1).is_some()
         && state
             .nodes()

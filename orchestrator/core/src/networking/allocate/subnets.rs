@@ -42,6 +42,7 @@ pub fn subnets(state: &State, spec: &NetworkSpec) -> Result<Vec<Subnet>, Control
                 "Pool overlaps with other one on this address space".to_owned(),
             ));
         }
+        check_hides_no_node(state, config.subnet)?;
         let gateway = config.gateway.unwrap_or_else(|| first_host(config.subnet));
         subnets.push(Subnet {
             range: config.subnet,
@@ -63,6 +64,21 @@ pub fn subnets(state: &State, spec: &NetworkSpec) -> Result<Vec<Subnet>, Control
     // IPv4 comes first, because tools show the first range.
     subnets.sort_by_key(|subnet| Family::of(subnet.gateway));
     Ok(subnets)
+}
+
+/// Nodes route a network's range to its tasks, so they would lose a node with an address in it.
+fn check_hides_no_node(state: &State, subnet: IpNet) -> Result<(), ControlError> {
+    for node in state.nodes() {
+        let mut addresses = node.underlay().into_iter().chain(node.status.address);
+        if let Some(address) = addresses.find(|address| subnet.contains(address)) {
+            return Err(ControlError::FailedPrecondition(format!(
+                "subnet {subnet} contains the address {address} of node {}, which would be cut \
+                 off: choose another subnet, or name none",
+                node.name()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// A free IPv6 range for an existing network.
@@ -126,17 +142,25 @@ fn cut(state: &State, family: Family, size: Size, used: &[IpNet]) -> Result<IpNe
         .cluster()
         .ok_or_else(|| ControlError::not_found("cluster", "default"))?;
     let pools = pools(cluster, family);
+    let is_default = !cluster.has_named_pool && pools == [Cluster::DEFAULT_POOL];
+    let parts = if is_default && size != Size::Ingress {
+        parts_of_default_pool()
+    } else {
+        pools.clone()
+    };
     let find = |hosts: &BTreeSet<IpNet>| {
         let mut taken: Vec<IpNet> = used.iter().chain(hosts).copied().collect();
         taken.sort_by_key(IpNet::network);
-        let mut pools = pools.iter();
-        pools.find_map(|pool| match size {
+        parts.iter().find_map(|pool| match size {
             Size::Usual => first_free(*pool, cluster.subnet_size_in(*pool), &taken),
             Size::Ingress => last_free(*pool, ingress_size(cluster, *pool), &taken),
             Size::Prefix(prefix) => first_free(*pool, prefix, &taken),
         })
     };
     let mut hosts = used_by_hosts(state);
+    if is_default {
+        hosts = hosts.into_iter().map(private_network_around).collect();
+    }
     let found = find(&hosts).or_else(|| {
         // Some VPNs have routes to all private addresses. Networks must be possible nevertheless.
         hosts.retain(|range| !pools.iter().any(|pool| range.contains(pool)));
@@ -149,6 +173,27 @@ fn cut(state: &State, family: Family, size: Size, used: &[IpNet]) -> Result<IpNe
                 .to_owned(),
         )
     })
+}
+
+/// The default pool's last /13, its last /12, and so on. Clouds, VPNs and people number their
+/// networks from the start of 10.0.0.0/8, and a node reaches those by its default route, where
+/// orchd does not see them.
+fn parts_of_default_pool() -> Vec<IpNet> {
+    const SMALLEST: u8 = 13;
+    let pool = Cluster::DEFAULT_POOL;
+    let prefixes = (pool.prefix_len()..=SMALLEST).rev();
+    let parts = prefixes.map(|prefix| IpNet::new_assert(pool.broadcast(), prefix).trunc());
+    parts.collect()
+}
+
+/// The /16 around a host's range, which is the usual size of a cloud's private network.
+fn private_network_around(range: IpNet) -> IpNet {
+    const PREFIX: u8 = 16;
+    if Cluster::DEFAULT_POOL.contains(&range) {
+        IpNet::new_assert(range.addr(), range.prefix_len().min(PREFIX)).trunc()
+    } else {
+        range
+    }
 }
 
 /// The first part of a pool with this prefix length that overlaps none of the ranges that are

@@ -1,7 +1,9 @@
 //! Options of the swarm.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
+use orch_common::address::is_public;
 pub use orch_common::labels::cluster::{
     BYPASS_FIREWALL, CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY,
 };
@@ -19,11 +21,19 @@ pub(super) fn host_loss_delay(labels: &Labels) -> Result<Option<Duration>, Optio
     labels.get(HOST_LOSS_DELAY).map(parse).transpose()
 }
 
-/// Makes the tasks of a new swarm stay with their data, unless its labels say otherwise.
-pub fn protect_data(labels: &mut Parsed<ClusterOptions>) {
-    for (label, policy) in [(POLICY, Policy::Move), (MOUNTS, Policy::Wait)] {
+/// Completes the labels of a new swarm whose first node has this data address. Its tasks stay with
+/// their data, and no plain text crosses the Internet, unless the labels say otherwise.
+pub fn add_safe_defaults(labels: &mut Parsed<ClusterOptions>, address: IpAddr) {
+    let mut defaults = vec![
+        (POLICY, Policy::Move.as_str()),
+        (MOUNTS, Policy::Wait.as_str()),
+    ];
+    if is_public(address) {
+        defaults.push((ENCRYPT_NETWORKS, "true"));
+    }
+    for (label, value) in defaults {
         if !labels.contains_key(label) {
-            labels.insert(label.to_owned(), policy.as_str().to_owned());
+            labels.insert(label.to_owned(), value.to_owned());
         }
     }
 }

@@ -1,10 +1,11 @@
 //! The cluster: its settings, its certificate authority and its join tokens. One per store.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use ipnet::IpNet;
+use orch_common::labels::cluster::ENCRYPT_NETWORKS;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{ClusterId, NodeId, ServiceId};
@@ -29,6 +30,9 @@ pub struct Cluster {
     /// Address pools for networks without a subnet of their own. If none is of IPv6, IPv6 ranges
     /// are taken from [`Self::own_v6_pool`].
     pub address_pools: Vec<IpNet>,
+    /// Whether a user has named its IPv4 pools, so that they are used as given.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_named_pool: bool,
     /// Prefix length of an IPv4 network cut from a pool; those of IPv6 have
     /// [`Self::SUBNET_SIZE_V6`].
     pub subnet_size: u8,
@@ -71,6 +75,17 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Docker's default pool.
+    pub const DEFAULT_POOL: IpNet = IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 0)), 8);
+
+    /// The pools of a new cluster for which a user has named these.
+    pub fn pools_with_default(mut named: Vec<IpNet>) -> Vec<IpNet> {
+        if !named.iter().any(|pool| pool.addr().is_ipv4()) {
+            named.push(Self::DEFAULT_POOL);
+        }
+        named
+    }
+
     /// Prefix length of an IPv6 network cut from a pool: what every link has (RFC 4291 section
     /// 2.5.1).
     pub const SUBNET_SIZE_V6: u8 = 64;
@@ -170,6 +185,14 @@ impl ClusterSpec {
     /// The options in its labels.
     pub fn options(&self) -> &ClusterOptions {
         self.labels.options()
+    }
+}
+
+impl ClusterSpec {
+    /// An admin accepts plain text on public addresses by turning encryption off explicitly, for
+    /// example because a private network has global addresses.
+    pub fn accepts_plain_text(&self) -> bool {
+        self.labels.contains_key(ENCRYPT_NETWORKS) && !self.options().encrypt_networks
     }
 }
 

@@ -1,8 +1,11 @@
 //! Makes one cluster of orchd from the Swarm's hosts, with its networks, secrets and configs.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use orch_common::address::is_public;
+use orch_common::labels::cluster::ENCRYPT_NETWORKS;
 use serde_json::{Value, json};
 
 use super::{Side, helper, read, secrets};
@@ -46,13 +49,26 @@ pub async fn own(orchd: &Client, swarm: &Side<'_>) -> Result<Info> {
 }
 
 /// Lets every host of the Swarm that answers join, managers as managers.
-pub async fn bring(orchd: &Client, swarm: &Side<'_>, engine: &Info) -> Result<()> {
+pub async fn bring(
+    orchd: &Client,
+    swarm: &Side<'_>,
+    engine: &Info,
+    encrypts: Option<bool>,
+) -> Result<()> {
     let mut member = own(orchd, swarm).await?;
     if member.swarm.local_node_state == "inactive" {
         let address = &engine.swarm.node_addr;
+        // A Swarm's firewalls lack the tunnel's port, so encryption could cut its services apart.
+        let mut addresses = swarm.has.nodes.iter().map(|node| &node.status.addr);
+        ensure!(
+            encrypts.is_some() || !addresses.any(|own| own.parse().is_ok_and(is_public)),
+            "the Swarm has public addresses. Open UDP 2377 between its nodes and pass \
+             --encrypt-networks, or accept plain text with --encrypt-networks=false"
+        );
+        let labels = BTreeMap::from_iter(encrypts.map(|on| (ENCRYPT_NETWORKS, on.to_string())));
         let request = json!({
             "ListenAddr": LISTEN, "AdvertiseAddr": address, "DataPathPort": DATA_PATH_PORT,
-            "DefaultAddrPool": [POOL], "SubnetSize": SUBNET_SIZE, "Spec": {},
+            "DefaultAddrPool": [POOL], "SubnetSize": SUBNET_SIZE, "Spec": {"Labels": labels},
         });
         orchd.post("/swarm/init").body(&request)?.done().await?;
         output::line(&format!("Creating a new cluster at {address}"))?;

@@ -71,7 +71,7 @@ pub async fn run(orchd: &Client, args: &SwarmAdopt) -> Result<()> {
     // The first changes are in the Swarm.
     orchd.check_release().await?;
     helper::remove_left(&mut swarm).await?;
-    hosts::bring(orchd, &swarm, &info).await?;
+    hosts::bring(orchd, &swarm, &info, args.encrypt_networks).await?;
     let mut orchd = Side {
         client: orchd,
         title: "orchd",

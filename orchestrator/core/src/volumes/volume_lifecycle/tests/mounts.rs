@@ -86,7 +86,8 @@ fn new_cluster_protects_mounts_until_its_default_is_prefer() {
             let labels = &mut cluster.spec.labels;
             labels.insert("orch.volumes".to_owned(), policy.to_owned());
         }
-        crate::objects::options::cluster::protect_data(&mut cluster.spec.labels);
+        let address = [10, 1, 0, 1].into();
+        crate::objects::options::cluster::add_safe_defaults(&mut cluster.spec.labels, address);
         bench.change(|tx| tx.put(cluster));
         bench.lose(0);
         assert_eq!(runs_elsewhere(&bench, &id), !stays);

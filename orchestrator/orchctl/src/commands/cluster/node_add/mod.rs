@@ -45,6 +45,7 @@ pub async fn run(flags: &ConnectionFlags, args: &NodeAdd) -> Result<()> {
         as_managers: args.manager,
         completes_managers: false,
         encrypt_networks: args.encrypt_networks,
+        pools: args.default_addr_pool.clone(),
         open_firewall: args.open_firewall,
         is_interactive: !args.yes && io::stdin().is_terminal(),
     };
@@ -271,9 +272,6 @@ impl Survey {
         {
             output::warn_once(&note);
         }
-        if let Encryption::Warn(warning) = encryption {
-            output::warn_once(&warning);
-        }
         Ok(())
     }
 
@@ -292,9 +290,14 @@ impl Survey {
             backup::make(&self.manager, false, Path::new(&file)).await?;
         }
         let pace = Pace::of(&self.cluster);
+        let encryption = Encryption::decide(&self.hosts, &self.cluster, request);
         let mut number = 0;
         for group in steps.chunk_by(|a, b| pace == Pace::Together && is_upgrade(a) && is_upgrade(b))
         {
+            // The leader asks for this before it takes a node.
+            if encryption == Encryption::Decline && matches!(group, [(_, Action::Join(_))]) {
+                steps::accept_plain_text(&self.manager).await?;
+            }
             let performed = (number + 1..)
                 .zip(group)
                 .map(|(number, step)| self.perform(step, number, steps.len()));
@@ -343,7 +346,10 @@ impl Survey {
         for (server, host) in self.servers.iter().zip(&mut self.hosts) {
             host.membership = Membership::Node(steps::wait_until_up(manager, server, None).await?);
         }
-        steps::mark_finished(manager, encryption == Encryption::Decline).await?;
+        if encryption == Encryption::Decline {
+            steps::accept_plain_text(manager).await?;
+        }
+        steps::mark_finished(manager).await?;
         let cluster = target::read_with_networks(manager).await?;
         self.target
             .save(&self.servers, &self.hosts, &cluster)
@@ -359,6 +365,9 @@ impl Survey {
         }
         if let Some(rest) = provision::unfinished_upgrade(&cluster, request.orchctl) {
             return Ok(output::line(&rest)?);
+        }
+        if request.upgrade {
+            crate::commands::http::refresh_proxy(manager).await?;
         }
         let (nodes, managers) = (cluster.nodes.len(), cluster.managers().count());
         Ok(output::line(&format!(

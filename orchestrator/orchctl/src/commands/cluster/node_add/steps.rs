@@ -38,18 +38,17 @@ pub async fn perform(manager: &Client, server: &Server, action: &Action) -> Resu
             };
             edit_node(manager, server, record).await?;
         }
-        Action::Create { address, encrypts } => {
+        Action::Create {
+            address,
+            encrypts,
+            pools,
+        } => {
             let mut labels = json!({ UNFINISHED: "unfinished" });
-            if *encrypts {
-                labels[ENCRYPT_NETWORKS] = json!("true");
+            if let Some(encrypts) = encrypts {
+                labels[ENCRYPT_NETWORKS] = json!(encrypts.to_string());
             }
-            enter(
-                server,
-                "/swarm/init",
-                *address,
-                json!({ "Spec": { "Labels": labels } }),
-            )
-            .await?;
+            let request = json!({ "DefaultAddrPool": pools, "Spec": { "Labels": labels } });
+            enter(server, "/swarm/init", *address, request).await?;
         }
         Action::Join(address) => {
             let swarm: Swarm = manager.get("/swarm").json().await?;
@@ -167,15 +166,25 @@ pub async fn wait_until_up(
 }
 
 /// From now on, `node add` leaves the choice of managers to the user.
-pub async fn mark_finished(manager: &Client, accepts_plain_text: bool) -> Result<()> {
+pub async fn mark_finished(manager: &Client) -> Result<()> {
+    edit_cluster(manager, |spec| {
+        if let Some(labels) = spec.get_mut("Labels").and_then(Value::as_object_mut) {
+            labels.remove(UNFINISHED);
+        }
+    })
+    .await
+}
+
+/// Records that the admin accepts plain text on public addresses.
+pub async fn accept_plain_text(manager: &Client) -> Result<()> {
+    let accept = |spec: &mut Value| spec["Labels"][ENCRYPT_NETWORKS] = json!("false");
+    edit_cluster(manager, accept).await
+}
+
+async fn edit_cluster(manager: &Client, change: impl FnOnce(&mut Value)) -> Result<()> {
     let current: Value = manager.get("/swarm").json().await?;
     let mut spec = current["Spec"].clone();
-    if let Some(labels) = spec.get_mut("Labels").and_then(Value::as_object_mut) {
-        labels.remove(UNFINISHED);
-    }
-    if accepts_plain_text {
-        spec["Labels"][ENCRYPT_NETWORKS] = json!("false");
-    }
+    change(&mut spec);
     if spec != current["Spec"] {
         swarm::post_update(manager, &current, spec, None).await?;
     }

@@ -239,6 +239,7 @@ pub async fn read(client: &Client) -> Result<Cluster> {
         data_path_port: swarm["DataPathPort"]
             .as_u64()
             .and_then(|port| port.try_into().ok()),
+        pools: serde_json::from_value(swarm["DefaultAddrPool"].clone()).unwrap_or_default(),
         ..Cluster::default()
     })
 }
@@ -247,7 +248,12 @@ pub async fn read(client: &Client) -> Result<Cluster> {
 pub async fn read_with_networks(client: &Client) -> Result<Cluster> {
     let cluster = read(client).await?;
     let networks: Vec<Network> = client.get("/networks").json().await?;
+    let subnets = networks.iter().flat_map(|network| {
+        let ranges = network.cluster_subnets();
+        ranges.map(|range| (range, network.name.clone()))
+    });
     Ok(Cluster {
+        subnets: subnets.collect(),
         has_encrypted_network: networks.iter().any(Network::is_encrypted),
         plain_networks: networks
             .into_iter()
