@@ -116,7 +116,7 @@ impl Stack<'_> {
                     affinity: _,
                     balance: _,
                     prefer: _,
-local_ingress: _,
+                    local_ingress: _,
                     // Goes only to the task itself, or runs in it as its user.
                     primary: _,
                     direct_return: _,
@@ -124,10 +124,13 @@ local_ingress: _,
                     retired: _,
                     ports,
                 } = &labels.options().endpoint;
-                // These only narrow a port, which needs a grant itself.
+                // These concern only a port, which needs a grant itself.
                 for PortOptions {
                     bindings: _,
                     sources: _,
+                    has_own_allowlist: _,
+                    is_untranslated: _,
+                    takes_over: _,
                 } in ports.values()
                 {}
                 Ok(())

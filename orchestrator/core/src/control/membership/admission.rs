@@ -49,14 +49,14 @@ mod tests {
     use super::*;
     use crate::control;
     use crate::objects::options::cluster::{ENCRYPT_NETWORKS, add_safe_defaults};
-    use crate::testing::fixture::{Bench, init};
+    use crate::testing::fixture::{Bench, init, network_spec};
 
     const PRIVATE: &str = "172.16.0.1";
     const PUBLIC: &str = "203.0.113.1";
 
     /// A new cluster with the default pool, whose user may have said whether it encrypts.
     fn founded(address: &str, encrypts: Option<&str>) -> Bench {
-        let mut bench = Bench::new(1);
+        let mut bench = Bench::with_nodes(1);
         bench.state = State::default();
         let mut init = init(bench.node(0), &[]);
         init.address = address.parse().unwrap();
@@ -138,7 +138,7 @@ mod tests {
             ("10.248.7.5", "10.249.0.0/24"),
         ] {
             let mut bench = founded(address, None);
-            let spec = crate::testing::fixture::network_spec("shop");
+            let spec = network_spec("shop", None);
             let id = bench.write(|tx| control::create_network(tx, spec)).unwrap();
             let range = bench.state.network(&id).unwrap().subnets[0].range;
             assert_eq!(range.to_string(), expected);
@@ -150,13 +150,7 @@ mod tests {
     #[test]
     fn subnet_with_the_address_of_a_node_is_refused() {
         let mut bench = founded("10.0.0.20", None);
-        let mut spec = crate::testing::fixture::network_spec("shop");
-        spec.ipam = vec![crate::objects::network::IpamConfig {
-            subnet: "10.0.0.0/24".parse().unwrap(),
-            gateway: None,
-            range: None,
-            auxiliary: Default::default(),
-        }];
+        let spec = network_spec("shop", Some("10.0.0.0/24"));
         let refused = bench.write(|tx| control::create_network(tx, spec));
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains("10.0.0.20 of node n1"), "{refused}");

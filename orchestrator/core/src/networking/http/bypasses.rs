@@ -69,7 +69,7 @@ fn published_ports(middlewares: &Middlewares, spec: &ServiceSpec) -> Vec<String>
         let guard = listed.find(|name| is_guard(middlewares, name))?;
         let is_open = port.protocol == Protocol::Tcp
             && options.endpoint.addresses(port).contains(&None)
-            && options.endpoint.of_port(port).sources.allow.is_empty();
+            && !options.endpoint.of_port(port).has_own_allowlist;
         is_open.then(|| {
             format!(
                 "port {0} of service {1} is published too, so its clients skip the middleware \
