@@ -20,7 +20,7 @@ mod volumes;
 pub use access::{Actor, Delegated, StackPart, drop_short_aliases};
 pub use command::{Command, run};
 pub use find::{find_file, find_live_node, find_network, find_node, find_service, find_task};
-pub use membership::admission::{check_new_address, plain_text_refusal};
+pub use membership::admission::{check_address_change, check_new_address};
 pub use membership::backup_schedule::{BackupCommand, Origin, restore_snapshot};
 pub use membership::cluster::{
     InitCluster, NewSecrets, init_cluster, set_address_pools, update_cluster,

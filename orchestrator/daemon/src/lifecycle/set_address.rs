@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use orch_core::cluster::dispatch::Assignment;
-use orch_core::control::plain_text_refusal;
+use orch_core::control::check_address_change;
 use orch_dataplane::{Changes, host_addresses};
 use orchd_link::standing;
 use orchd_node::agent;
@@ -204,10 +204,7 @@ impl Owner {
                     found.data_address(),
                     &assignment,
                 )?;
-                let (current, wanted) = (stored.addresses.data_path, found.data_path);
-                if assignment.would_expose(current, wanted) {
-                    return Err(LifecycleError::BadAddress(plain_text_refusal(wanted)));
-                }
+                check_address_change(&assignment, stored.addresses.data_path, found.data_path)?;
             }
             stored.move_to(found);
             self.address_history = AddressHistory::default();

@@ -1,11 +1,10 @@
 //! Everything that one node must know and do, as one value.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_common::address::is_public;
 use serde::{Deserialize, Serialize};
 
 use super::probes::{awaited_ports, primary_check};
@@ -94,8 +93,7 @@ pub struct Assignment {
     /// Where each manager serves node-to-node calls.
     #[serde(default)]
     pub managers: Arc<BTreeMap<NodeId, SocketAddr>>,
-    /// Tasks that the node rejects, with the reasons: it cannot read them, because the managers
-    /// have a newer orchd, or it has no room for them.
+    /// Tasks that the node rejects, with the reasons: it is too old to read them, or has no room.
     #[serde(default)]
     pub unreadable: BTreeMap<TaskId, String>,
 }
@@ -126,22 +124,6 @@ differences! {
         managers: Arc<BTreeMap<NodeId, SocketAddr>>,
     }
     without version, unreadable
-}
-
-impl Assignment {
-    /// Whether the node would begin to send plain text over public addresses, without an admin's
-    /// consent, if it moved from its `current` data address to the `wanted` one.
-    pub fn would_expose(&self, current: IpAddr, wanted: IpAddr) -> bool {
-        let network = &self.network;
-        is_public(wanted)
-            && !self.accepts_plain_text
-            && !network.peers.iter().copied().any(is_public)
-            && network.peers.iter().any(|peer| *peer != current)
-            && !network
-                .networks
-                .keys()
-                .all(|vni| network.is_encrypted(*vni))
-    }
 }
 
 impl Whole for Role {}

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use orch_common::address::is_public;
 
+use crate::cluster::dispatch::Assignment;
 use crate::control::ControlError;
 use crate::store::State;
 
@@ -30,18 +31,36 @@ pub fn check_new_address(state: &State, address: IpAddr) -> Result<(), ControlEr
     if !has_public_path || is_encrypted || cluster.spec.accepts_plain_text() {
         return Ok(());
     }
-    Err(ControlError::FailedPrecondition(plain_text_refusal(
-        address,
-    )))
+    Err(plain_text_refusal(address))
 }
 
-/// Why a node does not get an address, and both ways on.
-pub fn plain_text_refusal(address: IpAddr) -> String {
-    format!(
+/// Fails if a member would begin to send plain text over public addresses, without an admin's
+/// consent, by moving from its `current` data address to the `wanted` one. The member asks this
+/// itself, because it may have lost its managers with its address.
+pub fn check_address_change(
+    assignment: &Assignment,
+    current: IpAddr,
+    wanted: IpAddr,
+) -> Result<(), ControlError> {
+    let network = &assignment.network;
+    let mut vnis = network.networks.keys();
+    let is_exposed = is_public(wanted)
+        && !assignment.accepts_plain_text
+        && !network.peers.iter().copied().any(is_public)
+        && network.peers.iter().any(|peer| *peer != current)
+        && !vnis.all(|vni| network.is_encrypted(*vni));
+    if is_exposed {
+        return Err(plain_text_refusal(wanted));
+    }
+    Ok(())
+}
+
+fn plain_text_refusal(address: IpAddr) -> ControlError {
+    ControlError::FailedPrecondition(format!(
         "a node at {address} would exchange plain text over public addresses. On a manager, run \
          \"orchctl swarm update --encrypt-networks\" and the commands that it prints, or accept \
          plain text with \"orchctl swarm update --encrypt-networks=false\""
-    )
+    ))
 }
 
 #[cfg(test)]
@@ -120,8 +139,11 @@ mod tests {
                 network.peers.insert(other);
             }
             let public = PUBLIC.parse().unwrap();
-            assert_eq!(assigned.would_expose(current, public), is_exposed);
-            assert!(!assigned.would_expose(current, [172, 16, 0, 9].into()));
+            assert_eq!(
+                check_address_change(&assigned, current, public).is_err(),
+                is_exposed
+            );
+            check_address_change(&assigned, current, [172, 16, 0, 9].into()).unwrap();
         }
     }
 

@@ -139,7 +139,11 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         isolated: false,
         encryption: None,
     });
-    let ingress = NetworkSpec {
+    crate::control::create_network(tx, ingress_spec()).map(|_| ())
+}
+
+fn ingress_spec() -> NetworkSpec {
+    NetworkSpec {
         name: INGRESS.to_owned(),
         labels: Labels::new(),
         attachable: false,
@@ -149,8 +153,7 @@ pub fn init_cluster(tx: &mut Tx<'_>, init: InitCluster) -> Result<(), ControlErr
         ipam: Vec::new(),
         mtu: None,
         encrypted: None,
-    };
-    crate::control::create_network(tx, ingress).map(|_| ())
+    }
 }
 
 /// The unlock key of a cluster with these settings.
