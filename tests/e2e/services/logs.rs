@@ -29,7 +29,7 @@ const COUNT: [&str; 4] = [
     "i=0; while :; do i=$((i + 1)); echo $i; sleep 0.1; done",
 ];
 
-/// Checks that `service logs --follow` on n2 misses no line while orchd restarts, first on the
+/// Checks that `service logs --follow` misses no line while orchd restarts, first on the
 /// leader's host and then on the task's host.
 fn go_on_whoever_is_away(stage: &Stage) -> Result<()> {
     let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
@@ -38,7 +38,8 @@ fn go_on_whoever_is_away(stage: &Stage) -> Result<()> {
     lab::orchctl(n1).words(create).args(COUNT).ok()?;
     stage.running("count", 1)?;
     let follow = "service logs --follow --raw count";
-    let mut follower = lab::orchctl_for(n2, Duration::from_secs(300))
+    let bystander = if leading == n2 { n1 } else { n2 };
+    let mut follower = lab::orchctl_for(bystander, Duration::from_secs(300))
         .words(follow)
         .background()?;
     let mut next = 1;

@@ -57,8 +57,10 @@ impl Scene {
         network("blog_default", "blog");
         network("proxy", "traefik");
         for (stack, name) in [("shop", "shop_key"), ("blog", "blog_key"), ("", "backups")] {
+            let mut spec = file(stack, name);
+            spec.labels.retain(|_, stack| !stack.is_empty());
             world
-                .write(|tx| control::create_file(tx, FileKind::Secret, file(stack, name)))
+                .write(|tx| control::create_file(tx, FileKind::Secret, spec))
                 .unwrap();
         }
         let mut other = with_labels(service_spec("shop_eu_web", 0), &[(STACK, "shop_eu")]);

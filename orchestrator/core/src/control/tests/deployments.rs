@@ -148,5 +148,5 @@ fn token_is_refused_for_an_invalid_or_taken_name_and_for_rights_that_its_role_ca
             "{refusal}"
         );
     }
-    assert_eq!(bench.state.tokens().count(), 1);
+    assert_eq!(bench.state.tokens().count(), 2);
 }

@@ -126,14 +126,13 @@ fn shared_storage_follows_a_drain_and_the_removal_of_a_lost_node() {
     bench.drain(0);
     bench.run_for(60);
     assert!(runs_elsewhere(&bench, &id));
-    let (mut bench, id) = Bench::running(on_server("nfs", &[WAIT]));
-    bench.lose(0);
+    let node = bench.serving(&id).node.unwrap();
+    bench.lose((1..3).find(|index| bench.node(*index) == node).unwrap());
     bench
         .update(&id, |spec| spec.task.force_update += 1)
         .unwrap();
     bench.run_for(600);
-    assert!(!runs_elsewhere(&bench, &id));
-    let node = bench.node(0);
+    assert_says(&waiting_reason(&bench, &id), &["may still write"]);
     bench
         .write(|tx| control::remove_node(tx, &node, true))
         .unwrap();
