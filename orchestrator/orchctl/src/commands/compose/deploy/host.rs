@@ -170,8 +170,10 @@ impl Home {
                     .into_iter()
                     .find(|node| config["Spec"]["Labels"][HOME] == node.id);
                 let node = node.with_context(|| format!(
-                    "the node with the host paths of project {project} has left the cluster: to start \
-                     on another one without that data, run \"orchctl config rm {name}\""
+                    "the node with the host paths of project {project} has left the cluster. If it \
+                     has joined again with its disk, give those services the constraint \
+                     node.hostname==NAME. To start on another node without that data, run \
+                     \"orchctl config rm {name}\""
                 ))?;
                 let record =
                     Some(with_adopted(config.clone(), adopted)).filter(|new| *new != config);
