@@ -126,8 +126,8 @@ fn token_in(text: &str) -> Result<String> {
     Ok(token.to_owned())
 }
 
-/// Step 13: removes the services, the network and the swarm. Checks that no container, network,
-/// network interface or BPF object of the story is left on the hosts.
+/// Step 13: removes the services, their data, the network and the swarm. Checks that no container,
+/// network, network interface or BPF object of the story is left on the hosts.
 pub fn dissolve(stage: &Stage) -> Result<()> {
     let (n1, n2, n3) = (stage.host(1)?, stage.host(2)?, stage.host(3)?);
     for host in [n1, n2, n3] {
@@ -137,7 +137,10 @@ pub fn dissolve(stage: &Stage) -> Result<()> {
         let claim = format!("{pins} BPF maps and links are pinned on {}", host.name());
         stage.holds(&claim, ensure(pins > 0, "there are none"))?;
     }
-    compose::remove(stage, &Project::copy(n1, compose::PROJECT)?)?;
+    let project = Project::copy(n1, compose::PROJECT)?;
+    compose::remove(stage, &project)?;
+    // `down` keeps the data, and an idle container protects it from a prune.
+    stage.typed(n1, &project, "orchctl volume rm $(orchctl volume ls -q)")?;
     stage.orchctl(n1, "service rm redis redis1 redis2 plain")?;
     for host in [n1, n2, n3] {
         no_containers(stage, host)?;
