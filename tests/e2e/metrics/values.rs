@@ -154,9 +154,9 @@ fn switch_volume(stage: &Stage, access: &Access, manager: Host) -> Result<()> {
     let operator = crate::volumes::Operator { stage, manager };
     let repository = manager.state().join("repository");
     operator.add_repository(&repository.display().to_string(), "")?;
-    let label = "--label-add orch.volumes.backup";
+    let label = "--label-add orch.volumes";
     operator.run(&format!(
-        "orchctl service update -d {label}=@yearly {label}.to=offsite db"
+        "orchctl service update -d {label}=wait {label}.backup=@yearly {label}.backup.to=offsite db"
     ))?;
     operator.owner("db")?;
     operator.run("orchctl volume backup db")?;
