@@ -164,6 +164,7 @@ static VARIABLE: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         // Ids of objects and containers, long and short. Other words of twelve lower-case letters
         // or digits are replaced, too, which does no harm because it happens on both sides.
         (r"\b([0-9a-f]{64}|[0-9a-z]{25}|[0-9a-z]{12})\b", "ID"),
+        (r"(volume-holder)-[0-9a-f]{8}", "$1-ID"),
         // Replaces the reason of a refusal by `WHY`, because orchd may use other words than Docker.
         (r"(Error response from daemon): .*", "$1: WHY"),
         (r"(?i)\d{4}-\d\d-\d\d[t ][\d:.]+( \+0000 utc|z)", "TIME"),
