@@ -2,14 +2,16 @@
 
 use aya_ebpf::bindings::{__sk_buff, BPF_ANY};
 use orch_ebpf_common::floating::Adopted;
-use orch_ebpf_common::{Config, EndpointKey, FrontendKey};
+use orch_ebpf_common::{Config, EndpointKey, FrontendKey, Phase};
 
+use crate::conntrack::floating;
 use crate::kernel::clock::now;
 use crate::lb::frontend;
 use crate::parse::packet::{Headers, Packet};
 use crate::route::egress;
 use crate::state::maps::{self, FLOWS};
 use crate::state::scratch::{Scratch, room, scratch};
+use crate::state::shared::{Shared, field};
 
 /// Opens both flows for a packet from the tunnel without a valid one, if it is a task's reply to a
 /// client of a floating IP. Returns whether it did; `scratch.forward` is then the packet's flow. A
@@ -64,10 +66,23 @@ fn try_learn(packet: &Packet, scratch: &mut Scratch) -> Option<()> {
         now: now(),
     };
     scratch.reply_key = adopted.key();
+    if !floating::is_learning(tag.number()) && leads_to_other_task(scratch) {
+        return None;
+    }
     scratch.reply = adopted.forward(scratch.frontend.address.is(address));
     scratch.forward = adopted.reply(scratch.way.ifindex);
     // The connection may be idle for hours, so it does not wait in `OPENING` for more packets.
     let any = BPF_ANY.into();
     FLOWS.insert(&scratch.reply_key, &scratch.reply, any).ok()?;
     FLOWS.insert(&scratch.key, &scratch.forward, any).ok()
+}
+
+/// Whether the client has an open connection from this port to another task than the one that
+/// replies. A task that was cut off still has sockets for ports that the client has used again.
+#[inline(never)]
+fn leads_to_other_task(scratch: &Scratch) -> bool {
+    Shared::of_table(&FLOWS, &scratch.reply_key).is_some_and(|flow| {
+        field!(flow.phase).get() == Phase::Established as u8
+            && !field!(flow.destination).get().is(&scratch.key.source)
+    })
 }

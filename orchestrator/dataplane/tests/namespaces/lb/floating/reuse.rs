@@ -7,22 +7,19 @@ use std::os::fd::AsRawFd as _;
 use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
-use aya::maps::{HashMap, Map, MapData};
 use nix::sched::{CpuSet, sched_getcpu, sched_setaffinity};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, sendto, socket,
 };
 use nix::unistd::Pid;
 use orch_core::networking::network::{Algorithm, Protocol};
-use orch_ebpf_common::Floating;
 use orch_ebpf_common::headers::TcpHeader;
 
-use super::returning::age_flows;
+use super::returning::{age_flows, age_move};
 use super::{Pair, announce, assert_alive, listen, steer, tasks_on};
 use crate::cluster::{Cluster, PUBLISHED};
 use crate::lab::{Container, Lab, underlay};
 use crate::sockets::{connect_from, patience};
-use crate::upkeep::upgrade::layout_dir;
 
 const PORTS: Range<u16> = 20_000..20_060;
 
@@ -386,12 +383,7 @@ fn translated_connections_are_reset_soon_after_a_planned_move() {
         }
         scene.pass(10);
         scene.move_to(1);
-        // The move becomes six seconds older.
-        let map = MapData::from_pin(layout_dir(&lab.hosts[1]).join("maps/FLOATING")).unwrap();
-        let mut entries = HashMap::<_, u32, Floating>::try_from(Map::HashMap(map)).unwrap();
-        let mut entry = entries.get(&1, 0).unwrap();
-        entry.learning_until -= 6;
-        entries.insert(1, entry, 0).unwrap();
+        age_move(&lab.hosts[1], 6);
 
         // A task's node that holds the other address has translated the port itself, and still can.
         let (kept, lost): (Vec<_>, Vec<_>) = second
