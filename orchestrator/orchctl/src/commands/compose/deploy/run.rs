@@ -37,6 +37,7 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
     }
     let (spec, prepared) = deploy_dependencies(cluster, flags, args).await?;
     let mut spec = one_off(spec, args)?;
+    one_off_task(&mut spec.task_template, args)?;
     warn(&limit_ports(&mut spec, &prepared)?);
     let (container, mut entries) = (
         &mut spec.task_template.container_spec,
@@ -180,7 +181,7 @@ async fn check_name(client: &Client, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The spec of the job. It is not reachable under the service's names.
+/// The spec of the job, before [`one_off_task`] changes its task.
 fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     let suffix = format!(
         "-run-{:06x}",
@@ -220,10 +221,10 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
         .extend(published.iter().map(|port| port.to_api()));
     endpoint_options::put_addresses(&mut spec.labels, &published)
         .map_err(|error| anyhow!("--publish: {error}"))?;
-    one_off_task(&mut spec.task_template, args)?;
     Ok(spec)
 }
 
+/// The task is not reachable under the service's names and addresses.
 fn one_off_task(task: &mut TaskSpec, args: &ComposeRun) -> Result<()> {
     task.restart_policy = Some(RestartPolicy {
         condition: "none".to_owned(),
