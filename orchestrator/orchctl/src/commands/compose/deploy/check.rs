@@ -10,7 +10,7 @@ use orch_api_types::ServiceSpec;
 use orch_common::labels::volumes::REPOSITORY;
 use orch_content::Digest;
 
-use crate::client::{Client, Error as ClientError};
+use crate::client::Client;
 use crate::commands::compose::Cluster;
 use crate::commands::compose::images::Images;
 use crate::commands::fail_with;
@@ -198,7 +198,7 @@ async fn lacking(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<
     });
     for name in BTreeSet::from_iter(repositories) {
         let is_declared = stack.secrets.iter().any(|secret| secret.name == name);
-        if !is_declared && !has_secret(client, name).await? {
+        if !is_declared && !may_have_secret(client, name).await? {
             problems.extend([format!(
                 "secret {name}, which describes the backup repository, does not exist: run \
                  \"orchctl secret create {name} FILE\""
@@ -210,12 +210,11 @@ async fn lacking(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<
     Ok(problems.0)
 }
 
-/// A deployer may back up to a secret that it may not look up. Only an existing one is refused.
-async fn has_secret(client: &Client, name: &str) -> Result<bool> {
-    match resources::find(client, "/secrets", name).await {
-        Err(error) if error.downcast_ref().is_some_and(ClientError::is_forbidden) => Ok(true),
-        found => Ok(found?.is_some()),
-    }
+/// A deployer may back up to a secret that it may not look up, and trying would be audited as a
+/// refusal. The leader refuses its plan if the secret is missing.
+async fn may_have_secret(client: &Client, name: &str) -> Result<bool> {
+    let is_limited = rights::limited_caller(client).await.is_some();
+    Ok(is_limited || resources::find(client, "/secrets", name).await?.is_some())
 }
 
 async fn lost_tasks(cluster: &Cluster, project: &Project, stack: &Stack) -> Result<Vec<String>> {
