@@ -94,6 +94,7 @@ impl Scene<'_> {
         self.operator.run(&format!(
             "{create} --name db -p 5432:5432 --mount src=pg,dst=/var/lib/postgresql/data postgres
              {create} --name mapped --stop-grace-period 20s --mount src=mapped,dst=/data \
+               --label orch.volumes.mounts=prefer \
                --mount type=bind,src={},dst=/out mmap-writer:1 mmap-writer /data/map /out/ledger 2",
             self.operator.manager.state().display()
         ))?;

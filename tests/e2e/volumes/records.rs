@@ -55,6 +55,7 @@ impl Scene<'_> {
         let created = self.operator.run(&format!(
             "orchctl service create -dq --name db {options} --constraint node.role==worker \
              --stop-grace-period 2m --restart-delay 100ms --mount src=db,dst=/data \
+             --label orch.volumes.mounts=prefer \
              --mount type=bind,src={},dst=/out busybox:1.35 sh -c '{WRITER}'",
             self.out
         ));
