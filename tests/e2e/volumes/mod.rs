@@ -101,14 +101,16 @@ impl Operator<'_> {
         );
         self.will_say(&format!("echo \"left: [$({tasks})]\""), &["left: []"])?;
         host.signal(Daemon::Orchd, "STOP")?;
-        let removed = self.run(&format!(
-            "for name in {volumes}; do
-                {docker} ps -aq -f volume=$name | xargs -r {docker} rm -f
-                {docker} volume rm $name
-            done"
-        ));
+        let removed = volumes.split(' ').try_for_each(|name| {
+            let script = format!(
+                "{docker} ps -aq -f volume={name} | xargs -r {docker} rm -f
+                {docker} volume rm {name}"
+            );
+            // It fails while the engine is still removing a task's container for orchd.
+            wait::until("the volume's removal", SOON, || self.run(&script)).map(drop)
+        });
         host.signal(Daemon::Orchd, "CONT")?;
-        removed.map(drop)
+        removed
     }
 
     /// Creates the secret `offsite`, as an editor on Windows saves it.

@@ -71,7 +71,9 @@ fn everything_arrives(operator: &Operator<'_>) -> Result<()> {
         &format!("! orchctl volume move files --to {to}"),
         &["other data under this name"],
     )?;
-    operator.run(&format!("{} volume rm files", engine(target)))?;
+    // The target holds the volume until it has learned that the move is over.
+    let remove = format!("{} volume rm files && echo removed", engine(target));
+    operator.will_say(&remove, &["removed"])?;
     operator.run(&format!(
         "{} run -d --name reader --init -v files:/v busybox:1.35 sleep 1d",
         engine(source)
@@ -140,6 +142,7 @@ fn mapped_writes_survive(operator: &Operator<'_>) -> Result<()> {
     let ledger = operator.manager.state();
     operator.run(&format!(
         "{CREATE} --name mapped --restart-condition none --mount src=mapped,dst=/data \
+         --label orch.volumes.mounts=prefer \
          --mount type=bind,src={},dst=/out mmap-writer:1 mmap-writer /data/map /out/ledger 1",
         ledger.display()
     ))?;
