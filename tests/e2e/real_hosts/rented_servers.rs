@@ -73,12 +73,13 @@ fn server_with_a_site_grows_to_three_in_plain_text_and_is_then_encrypted() -> Re
                 "Nodes: 1",
             ],
         )?;
-        stage.on_laptop("orchctl network update --encrypted=false ingress", &[])?;
         stage.on_laptop(
             "docker -c orchd node ls; orchctl why",
             &["Leader", "no problems"],
         )?;
         firewalls_are_opened_by_hand(stage)?;
+        // From here on, the refusal of plain text comes before the check of the ports.
+        stage.on_laptop("orchctl network update --encrypted=false ingress", &[])?;
         let warned = stage.on_laptop(
             &format!("! {ADD_ALL} --yes"),
             &["in plain text", "Nothing was changed"],
@@ -184,7 +185,11 @@ fn server_behind_nat_serves_ci_and_encrypts_with_one_of_another_provider() -> Re
                     "Leader",
                 ],
             )?;
-            let refusal = stage.on_laptop("! orchctl node add ubuntu@n2", &["list it too"])?;
+            stage.on_laptop("! orchctl node add ubuntu@n2", &["in plain text"])?;
+            let refusal = stage.on_laptop(
+                "! orchctl node add --encrypt-networks=false ubuntu@n2",
+                &["list it too", "Nothing was changed"],
+            )?;
             stage.on_laptop(hint(&refusal, "Encrypt it first")?, &[])?;
             as_root(
                 stage,
