@@ -21,7 +21,8 @@ const GIT_CONFIG: &str = "[user]\nname = Reader\nemail = reader@example.com\n";
 
 #[test]
 fn tutorials_lead_from_one_server_to_an_environment_for_each_branch() -> Result<()> {
-    on_servers(new_servers(), |stage| {
+    // The first page relies on the encryption that a public address brings.
+    on_servers(new_servers().public(), |stage| {
         let mut reader = Reader::new(stage)?;
         let first = reader.open("tutorial-https.md")?;
         reader.follow(&first)?;
