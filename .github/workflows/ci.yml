@@ -16,7 +16,7 @@ permissions:
 
 env:
   # Pinned here, because a rust-toolchain.toml would break machines that cannot download toolchains.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   # For clippy on the BPF programs. Tests and packages use the object in ebpf/prebuilt.
   ORCH_NIGHTLY: nightly-2026-04-10
   CARGO_INCREMENTAL: 0
@@ -83,7 +83,7 @@ jobs:
   packages:
     if: github.event_name != 'pull_request'
     runs-on: ubuntu-24.04
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4

@@ -7,12 +7,6 @@
 //!
 //! The time that the kernel needs to begin and end a cold run is subtracted. It is the difference
 //! between a cold and a warm run of the cheapest path.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a world that cannot be set up is a failed measurement; the result goes to stdout"
-)]
 #![allow(dead_code, reason = "tests use more of the frames and of the world")]
 
 mod frames;

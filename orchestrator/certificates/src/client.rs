@@ -81,7 +81,8 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     if let Ok(seconds) = text.parse() {
         return Some(Duration::from_secs(seconds));
     }
-    SystemTime::from(jiff::fmt::rfc2822::parse(text).ok()?)
+    SystemTime::try_from(jiff::fmt::rfc2822::parse(text).ok()?)
+        .ok()?
         .duration_since(now)
         .ok()
 }

@@ -7,6 +7,7 @@
 //! | [`isolation`] | the layer that orchd adds to its images in containerd's store |
 //! | [`pack`], [`unpack`] | a directory as a blob, and its copy in a volume |
 //! | [`pipe`] | connects this blocking code to asynchronous streams |
+//! | [`walk`] | the entries below a directory |
 //! | `writers` | the files that processes have open for writing |
 
 pub mod image;
@@ -19,6 +20,7 @@ mod tests;
 // Only nodes unpack, with system calls that the CLI's other platforms lack.
 #[cfg(target_os = "linux")]
 pub mod unpack;
+pub mod walk;
 mod writers;
 
 use std::io;

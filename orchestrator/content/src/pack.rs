@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use orch_units::{Blob, Digest};
 use serde::{Deserialize, Serialize};
 use tar::{EntryType, Header};
-use walkdir::WalkDir;
 
 use crate::at;
 use crate::store::Hasher;
+use crate::walk::{self, walk};
 
 /// Limit of the files' total size.
 pub const MAX_BYTES: u64 = 1 << 30;
@@ -96,12 +96,12 @@ impl Tree {
             return Ok(tree);
         }
         let is_included = |path: &Path| !excluded.iter().any(|other| path.parent() == Some(other));
-        let walk = WalkDir::new(root).sort_by_file_name().into_iter();
-        for found in walk.filter_entry(|found| is_included(found.path())) {
+        let entries = walk(root).sort_by_file_name().into_iter();
+        for found in entries.filter_entry(|found| is_included(found.path())) {
             let found = found.map_err(io::Error::other)?;
             let metadata = match found.depth() {
                 0 => fs::metadata(root).map_err(at(root))?,
-                _ => found.metadata().map_err(io::Error::other)?,
+                _ => walk::metadata(&found)?,
             };
             let name = match found.depth() {
                 0 if metadata.is_dir() => Path::new("."),

@@ -70,7 +70,12 @@ pub fn socket_address(text: &str) -> Option<SocketAddr> {
         8 => Ipv4Addr::from(word(0)?).into(),
         32 => {
             let mut bytes = [0; 16];
-            for (chunk, at) in bytes.chunks_exact_mut(4).zip((0..).step_by(8)) {
+            for (chunk, at) in bytes
+                .as_chunks_mut::<4>()
+                .0
+                .iter_mut()
+                .zip((0..).step_by(8))
+            {
                 chunk.copy_from_slice(&word(at)?);
             }
             Ipv6Addr::from(bytes).to_canonical()

@@ -7,7 +7,9 @@ use hyper::body::Body;
 use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+
+use crate::pki::tls::provider;
 
 /// Sends requests with bodies of type `B` to their URLs.
 pub type Client<B> = legacy::Client<HttpsConnector<HttpConnector>, B>;
@@ -24,16 +26,20 @@ pub fn client<B: Body<Data: Send> + Send>(tls: Option<ClientConfig>) -> Client<B
 
 /// Trusts only these roots.
 pub fn trusting(roots: RootCertStore) -> ClientConfig {
-    let tls = ClientConfig::builder().with_root_certificates(roots);
+    let tls = config_builder().with_root_certificates(roots);
     tls.with_no_client_auth()
 }
 
 /// Trusts the roots of this host, which it reads from their files.
 pub fn trusting_system() -> io::Result<ClientConfig> {
-    let tls = ClientConfig::builder()
-        .with_native_roots()
-        .map_err(|error| {
-            io::Error::other(format!("{error}: install ca-certificates on every manager"))
-        })?;
+    let tls = config_builder().with_native_roots().map_err(|error| {
+        io::Error::other(format!("{error}: install ca-certificates on every manager"))
+    })?;
     Ok(tls.with_no_client_auth())
+}
+
+fn config_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring has cipher suites for the default versions")
 }

@@ -41,7 +41,7 @@ fn clear_entries(map: &MapData) {
         })
     };
     if let MapType::Array | MapType::PerCpuArray = info.map_type().unwrap() {
-        let cpus = aya::util::nr_cpus().unwrap();
+        let cpus = aya::util::nr_cpus().unwrap().get() as usize;
         let indices: Vec<u32> = (0..info.max_entries()).collect();
         let zeros =
             vec![0_u8; info.value_size().next_multiple_of(8) as usize * cpus * indices.len()];

@@ -42,7 +42,7 @@ impl World {
     fn set_config(&mut self, value: Config) {
         self.let_forget();
         let mut config = Array::try_from(self.ebpf.map_mut("CONFIG").unwrap()).unwrap();
-        config.set(0, value, 0).unwrap();
+        config.set(0, &value, 0).unwrap();
     }
 
     /// Gives this host a device and an address in the network of [`OTHER_NODE`], and enters the
@@ -68,7 +68,7 @@ impl World {
     pub fn lend_ports(&mut self) {
         self.let_forget();
         let mut lent = Array::try_from(self.ebpf.map_mut("LENT_PORTS").unwrap()).unwrap();
-        lent.set(0, 1u32, 0).unwrap();
+        lent.set(0, &1u32, 0).unwrap();
     }
 
     /// Limits packets to the addresses in `range`/`prefix` to `size` bytes, like an MTU on one of
@@ -81,7 +81,7 @@ impl World {
             Address::prefix_len(range.is_ipv4(), prefix),
             Address::from(range),
         );
-        sizes.insert(&key, size, 0).unwrap();
+        sizes.insert(&key, &size, 0).unwrap();
     }
 
     /// Resets the counts of refusals (ICMP errors and TCP resets) that each sender has got. The

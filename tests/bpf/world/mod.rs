@@ -180,7 +180,7 @@ impl World {
         let mut subnets = LpmTrie::try_from(self.ebpf.map_mut("SUBNETS").unwrap()).unwrap();
         for vni in [VNI, Vni::HOST] {
             let key = Key::new(bits, SubnetKey { vni, address });
-            subnets.insert(&key, subnet, 0).unwrap();
+            subnets.insert(&key, &subnet, 0).unwrap();
         }
     }
 
@@ -208,14 +208,14 @@ impl World {
     pub fn set<K: Pod, V: Pod>(&mut self, map: &str, key: K, value: V) {
         self.let_forget();
         let mut map: HashMap<_, K, V> = self.ebpf.map_mut(map).unwrap().try_into().unwrap();
-        map.insert(key, value, 0).unwrap();
+        map.insert(&key, &value, 0).unwrap();
     }
 
     /// Writes one entry of a trie.
     pub fn set_prefix<K: Pod, V: Pod>(&mut self, map: &str, bits: u32, key: K, value: V) {
         self.let_forget();
         let mut trie = LpmTrie::try_from(self.ebpf.map_mut(map).unwrap()).unwrap();
-        trie.insert(&Key::new(bits, key), value, 0).unwrap();
+        trie.insert(&Key::new(bits, key), &value, 0).unwrap();
     }
 
     /// Reads one entry of a hash map.

@@ -39,7 +39,7 @@ impl World {
         self.program("overlay_ingress");
         let program = self.ebpf.program_mut("overlay_ingress").unwrap();
         let program: &mut SchedClassifier = program.try_into().unwrap();
-        program.attach("orch-vx", TcAttachType::Ingress).unwrap();
+        program.attach(c"orch-vx", TcAttachType::Ingress).unwrap();
         let socket = UdpSocket::bind((OTHER_NODE, 0)).unwrap();
         socket.connect((NODE, 4789)).unwrap();
         socket

@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Those of CI.
 const FIRST_SEEDS: &str = "1";

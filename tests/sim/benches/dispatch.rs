@@ -4,8 +4,6 @@
 //! It prints tables as tab-separated values, each with a header line, and an empty line between
 //! them. A number with an aim is followed by ` <= LIMIT` or ` >= LIMIT`.
 
-#![expect(clippy::print_stdout, reason = "that is what it is for")]
-
 use orch_sim::scale::{self, Chapter, Size, volumes};
 
 /// A debug build only tries the program.

@@ -1,8 +1,6 @@
 //! Measures a manager's time for changes while many tasks run. `cargo xtask bench growth` runs this
 //! program, and reads the format that `dispatch.rs` describes.
 
-#![expect(clippy::print_stdout, reason = "that is what it is for")]
-
 use orch_sim::scale::Size;
 use orch_sim::scale::growth::{self, CHANGES};
 

@@ -2,8 +2,6 @@
 //! the result to the state in memory. `cargo xtask bench scheduler` runs this program, and reads
 //! the format that `dispatch.rs` describes.
 
-#![expect(clippy::print_stdout, reason = "that is what it is for")]
-
 use std::time::{Duration, Instant};
 
 use orch_core::base::ids::{NetworkId, NodeId, ServiceId, TaskId};

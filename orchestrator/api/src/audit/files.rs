@@ -80,11 +80,11 @@ impl Writer {
         options.read(true).append(true).create(true).mode(0o600);
         let mut file = options.open(self.series.path(&self.directory, 0))?;
         // A crash or a full disk may have left half a line.
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if let Some(end) = file.metadata()?.len().checked_sub(1) {
             file.read_exact_at(&mut last, end)?;
         }
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         Ok(file)

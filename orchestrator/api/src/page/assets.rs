@@ -108,6 +108,7 @@ mod tests {
         let is_it = |asset: &&Asset| asset.path == "/vendor/preact.js";
         let sum = Sha256::digest(ASSETS.iter().find(is_it).unwrap().text);
         let wanted = include_str!("assets/vendor/preact.js.sha256");
-        assert_eq!(format!("{sum:x}  preact.js\n"), wanted);
+        let sum = orch_content::Digest(sum.into()).hex();
+        assert_eq!(format!("{sum}  preact.js\n"), wanted);
     }
 }

@@ -198,7 +198,7 @@ impl Log {
             .database
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        database.compact()?;
+        database.compact(redb::CompactionMode::Balanced)?;
         Ok(())
     }
 

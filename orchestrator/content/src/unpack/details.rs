@@ -11,10 +11,10 @@ use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use walkdir::WalkDir;
 
 use crate::at;
 use crate::pack::Access;
+use crate::walk::{self, walk};
 
 /// A path in a record, with bytes outside of ASCII escaped. The root's is empty.
 pub(super) fn key(path: &Path) -> String {
@@ -23,13 +23,10 @@ pub(super) fn key(path: &Path) -> String {
 
 /// A directory and the entries below it by relative path, each directory before its contents.
 pub(super) fn entries(root: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
-    WalkDir::new(root)
-        .into_iter()
-        .flatten()
-        .filter_map(move |found| {
-            let path = found.path().strip_prefix(root).ok()?;
-            Some((path.to_owned(), found.metadata().ok()?))
-        })
+    walk(root).into_iter().flatten().filter_map(move |found| {
+        let path = found.path().strip_prefix(root).ok()?;
+        Some((path.to_owned(), walk::metadata(&found).ok()?))
+    })
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

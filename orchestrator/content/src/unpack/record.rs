@@ -8,10 +8,10 @@ use std::path::Path;
 
 use orch_units::Digest;
 use serde::{Deserialize, Serialize};
-use walkdir::WalkDir;
 
 use super::details::{Details, key};
 use crate::at;
+use crate::walk::{self, walk};
 
 /// The record's file name.
 pub const RECORD: &str = "orchd-files.json";
@@ -100,9 +100,8 @@ impl Record {
 
     pub(super) fn writes(&self, volume: &Path) -> Writes {
         let (mut missing, mut writes) = (self.files.len(), Writes::None);
-        for found in WalkDir::new(volume) {
-            let Ok((metadata, found)) = found.and_then(|found| Ok((found.metadata()?, found)))
-            else {
+        for found in walk(volume) {
+            let Ok((metadata, found)) = walk::with_metadata(found) else {
                 return Writes::Content;
             };
             let path = found.path().strip_prefix(volume).unwrap_or(found.path());
@@ -125,9 +124,11 @@ impl Record {
     /// Records which staged files an interrupted update has put in place, and forgets the others.
     pub(super) fn settle(&mut self, volume: &Path) {
         let mut staged = std::mem::take(&mut self.staged);
-        for found in WalkDir::new(volume).min_depth(1).into_iter().flatten() {
+        for found in walk(volume).min_depth(1).into_iter().flatten() {
             let key = key(found.path().strip_prefix(volume).unwrap_or(found.path()));
-            let actual = found.metadata().ok().map(|metadata| Stamp::of(&metadata));
+            let actual = walk::metadata(&found)
+                .ok()
+                .map(|metadata| Stamp::of(&metadata));
             if let Some(stamp) = staged.remove(&key).filter(|stamp| Some(*stamp) == actual) {
                 self.files.insert(key, stamp);
             }

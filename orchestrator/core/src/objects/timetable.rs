@@ -113,12 +113,12 @@ impl Timetable {
         let zone = &self.zone.as_ref().unwrap_or(zone).0;
         let next = match &self.rule {
             Rule::Clock(cron) => {
-                let next = cron.find_next_occurrence(&start.to_zoned(zone.clone()), false);
+                let next = cron.find_next_occurrence(&start.to_zoned_datetime(zone.clone()), false);
                 next.ok()?.timestamp()
             }
             Rule::Fixed(cron) => {
                 let following = |time: &DateTime| {
-                    let plain = time.to_zoned(TimeZone::UTC).ok()?;
+                    let plain = time.to_zoned_datetime(TimeZone::UTC).ok()?;
                     Some(cron.find_next_occurrence(&plain, false).ok()?.datetime())
                 };
                 let times = std::iter::successors(following(&zone.to_datetime(start)), following);

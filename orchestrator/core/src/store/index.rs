@@ -460,7 +460,7 @@ fn load(task: &Task) -> Option<(&NodeId, Load)> {
         memory_bytes: reservations.memory_bytes.into(),
     };
     let counts = task.service().is_some() && task.occupies_node() && load != Load::default();
-    Some((task.node.as_ref()?, load)).filter(|_| counts)
+    counts.then_some((task.node.as_ref()?, load))
 }
 
 /// Replaces the entries that the old version of an object has in a set by those of the new one.

@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
-use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha12Rng;
 
 use super::kinds::{Object, ObjectKey, State};
 use super::state::Change;
@@ -14,12 +14,12 @@ use crate::store::usage::Usage;
 
 /// Randomness as an input: the same seed gives the same ids and choices.
 #[derive(Debug, Clone)]
-pub struct Entropy(StdRng);
+pub struct Entropy(ChaCha12Rng);
 
 impl Entropy {
     /// A source that repeats itself for the same seed.
     pub fn from_seed(seed: u64) -> Self {
-        Self(StdRng::seed_from_u64(seed))
+        Self(ChaCha12Rng::seed_from_u64(seed))
     }
 
     /// The next 128 random bits, as ids need them.

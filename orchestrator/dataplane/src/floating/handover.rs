@@ -249,7 +249,7 @@ impl Connections {
                 ..new
             };
             self.flows
-                .insert(key, flow, 0)
+                .insert(&key, &flow, 0)
                 .map_err(Error::map("change", "FLOWS"))?;
         }
         Ok(())

@@ -113,7 +113,7 @@ fn copy<K: Pod, V: Pod>(
     }
     let mut copied = 0;
     for (key, value) in entries {
-        match target.insert(key, value, u64::from(BPF_NOEXIST)) {
+        match target.insert(&key, &value, u64::from(BPF_NOEXIST)) {
             Ok(()) => copied += 1,
             Err(error) if is_skipped(&error) => {}
             Err(error) => return Err(Error::map("change", map)(error)),

@@ -94,7 +94,7 @@ impl Table<MaglevKey, Arc<Maglev>> for HashMap<MapData, MaglevKey, Maglev> {
     }
 
     fn put(&mut self, key: &MaglevKey, value: &Arc<Maglev>) -> Result<(), MapError> {
-        self.insert(key, **value, 0)
+        self.insert(key, value, 0)
     }
 
     fn delete(&mut self, key: &MaglevKey) -> Result<(), MapError> {
@@ -241,7 +241,7 @@ impl Maps {
             action: format!("read {file}"),
             source,
         })?;
-        let zeros = PerCpuValues::try_from(vec![ServiceCounters::default(); cpus])
+        let zeros = PerCpuValues::try_from(vec![ServiceCounters::default(); cpus.get() as usize])
             .map_err(Error::io("count the CPUs"))?;
         self.services
             .set(number, zeros, 0)

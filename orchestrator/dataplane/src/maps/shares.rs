@@ -141,7 +141,7 @@ impl FlowShares {
             free,
             seed: self.seed,
         };
-        let written = self.sharing.set(0, sharing, 0);
+        let written = self.sharing.set(0, &sharing, 0);
         written.map_err(Error::map("change", "SHARING"))
     }
 
@@ -173,7 +173,7 @@ impl FlowShares {
         let gone = self.named.iter().filter(|place| !held.contains_key(place));
         let gone: Vec<_> = gone.map(|place| (*place, 0)).collect();
         for (place, count) in held.iter().map(|(p, c)| (*p, *c)).chain(gone) {
-            let written = self.held.set(place, count, 0);
+            let written = self.held.set(place, &count, 0);
             written.map_err(Error::map("change", "HELD"))?;
         }
         self.named = held.into_keys().collect();

@@ -83,7 +83,7 @@ impl Cpus {
         };
         let count = |cpus: usize| u32::try_from(cpus).unwrap_or(u32::MAX);
         Ok(Self {
-            possible: count(nr_cpus().map_err(unread)?),
+            possible: nr_cpus().map_err(unread)?.get(),
             online: count(online_cpus().map_err(unread)?.len()),
         })
     }

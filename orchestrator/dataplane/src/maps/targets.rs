@@ -135,7 +135,7 @@ impl Targets {
                     ..found
                 };
                 targets
-                    .insert(key, corrected, 0)
+                    .insert(&key, &corrected, 0)
                     .map_err(Error::map("change", "TARGETS"))?;
             } else if load.total() == 0 && is_abandoned(&found, now) {
                 _ = targets.remove(&key);

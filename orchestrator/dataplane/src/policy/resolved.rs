@@ -105,7 +105,7 @@ impl Resolved {
             return Ok(());
         }
         self.touch(owner, address)?;
-        let inserted = self.map.insert(key, learned, 0);
+        let inserted = self.map.insert(&key, &learned, 0);
         inserted.map_err(Error::map("change", MAP))
     }
 

@@ -187,7 +187,7 @@ fn mark(survey: &Survey, denied: &[Open<'_>]) -> Result<(), Error> {
             .chain(&rewritten)
             .filter(|_| open.server.is_some())
         {
-            let inserted = conversations.insert(key, now, 0);
+            let inserted = conversations.insert(key, &now, 0);
             inserted.map_err(Error::map("change", "CONVERSATIONS"))?;
         }
         let keys = rewritten.map(|key| [open.key, key.reversed(key.vni)]);

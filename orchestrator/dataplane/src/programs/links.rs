@@ -17,12 +17,11 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use aya::programs::links::{FdLink, Link as _, LinkError};
-use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttachOptions, TcError, TcHandle};
+use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttach, TcError, TcHandle};
 use aya::programs::{
     CgroupAttachMode, CgroupSockAddr, LinkOrder, ProgramError, ProgramFd, ProgramInfo,
     SchedClassifier, TcAttachType,
 };
-use nix::net::if_::if_indextoname;
 
 use crate::error::Error;
 use crate::maps::pins::Pins;
@@ -71,7 +70,7 @@ impl Links {
         device: &Device,
     ) -> Result<bool, Error> {
         if !self.has_tcx {
-            return self.attach_filter(program, name, pin, &device.name);
+            return self.attach_filter(program, name, pin, device.index);
         }
         let failed = attach_failed(name);
         let was_there = match self.adopt(program.fd().map_err(&failed)?, pin)? {
@@ -79,10 +78,11 @@ impl Links {
             Adopted::Detached => true,
             Adopted::Missing => false,
         };
-        let options = TcAttachOptions::TcxOrder(LinkOrder::default());
-        let id = program
-            .attach_with_options(&device.name, TcAttachType::Ingress, options)
-            .map_err(&failed)?;
+        let place = TcAttach::Tcx {
+            attach_type: TcAttachType::Ingress,
+            order: LinkOrder::default(),
+        };
+        let id = program.attach(device.index, place).map_err(&failed)?;
         let link = FdLink::try_from(program.take_link(id).map_err(&failed)?);
         self.pin(name, pin, link)?;
         Ok(was_there)
@@ -176,7 +176,7 @@ impl Links {
         program: &mut SchedClassifier,
         name: &'static str,
         pin: &str,
-        device: &str,
+        device: u32,
     ) -> Result<bool, Error> {
         let failed = attach_failed(name);
         let had_note = self.pins.unpin_link(pin)?;
@@ -218,7 +218,7 @@ fn adopt_from(path: &Path, program: &ProgramFd) -> Result<Adopted, Error> {
 /// Whether programs are attached to devices through links that can be pinned. Kernels without such
 /// links refuse the query itself.
 pub(crate) fn has_tcx() -> bool {
-    match SchedClassifier::query_tcx("lo", TcAttachType::Ingress) {
+    match SchedClassifier::query_tcx(c"lo", TcAttachType::Ingress) {
         Ok(_) => true,
         // Linux 6.6 also returns this error if nothing is attached.
         Err(ProgramError::SyscallError(error)) => {
@@ -246,14 +246,14 @@ pub(crate) async fn filters_ahead(
 /// The programs of others that get the packets of an uplink before orchd's does, if that is
 /// attached. Each may end the way of a packet. Kernels without links have
 /// [filters](filters_ahead) instead.
-pub(crate) fn programs_ahead(device: &str) -> Vec<String> {
+pub(crate) fn programs_ahead(device: &Device) -> Vec<String> {
     /// The kernel keeps this many characters of a name.
     const NAME: usize = 15;
     let own = [DeviceProgram::Uplink, DeviceProgram::RawUplink].map(|program| {
         let name = program.name();
         &name[..name.len().min(NAME)]
     });
-    let Ok((_, programs)) = SchedClassifier::query_tcx(device, TcAttachType::Ingress) else {
+    let Ok((_, programs)) = SchedClassifier::query_tcx(device.index, TcAttachType::Ingress) else {
         return Vec::new();
     };
     let is_own = |program: &ProgramInfo| program.name_as_str().is_some_and(|n| own.contains(&n));
@@ -268,15 +268,15 @@ pub(crate) fn programs_ahead(device: &str) -> Vec<String> {
     ahead.map(shown).collect()
 }
 
-/// orchd's filter on a device, whether it exists or not.
-fn filter(device: &str) -> Result<SchedClassifierLink, ProgramError> {
-    SchedClassifierLink::attached(device, TcAttachType::Ingress, PRIORITY, HANDLE, None)
+/// orchd's filter on the device with this index, whether it exists or not.
+fn filter(device: u32) -> Result<SchedClassifierLink, ProgramError> {
+    SchedClassifierLink::attached(device, TcAttachType::Ingress.into(), PRIORITY, HANDLE, None)
         .map_err(ProgramError::IOError)
 }
 
 fn add_filter(
     program: &mut SchedClassifier,
-    device: &str,
+    device: u32,
 ) -> Result<tc::SchedClassifierLinkId, ProgramError> {
     match tc::qdisc_add_clsact(device) {
         Err(TcError::NetlinkError(error)) if error.raw_os_error() == Some(libc::EEXIST) => {}
@@ -287,8 +287,8 @@ fn add_filter(
         handle: HANDLE,
         classid: None,
     };
-    let options = TcAttachOptions::Netlink(options);
-    program.attach_with_options(device, TcAttachType::Ingress, options)
+    let parent = TcAttachType::Ingress.into();
+    program.attach(device, TcAttach::Netlink { parent, options })
 }
 
 /// Removes orchd's filter from the device in the name of a pin; one that is gone is fine.
@@ -299,10 +299,7 @@ fn remove_filter(pin: &str) -> Result<(), Error> {
     let Some((program, index)) = device else {
         return Ok(());
     };
-    let Ok(name) = if_indextoname(index) else {
-        return Ok(());
-    };
-    let removed = filter(&name.to_string_lossy()).and_then(|filter| filter.detach());
+    let removed = filter(index).and_then(|filter| filter.detach());
     match removed {
         Err(error) if !is_nothing(&error) => Err(Error::Program {
             action: "detach",
@@ -353,11 +350,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn device_whose_name_is_gone_counts_as_missing() {
-        let failed = attach_failed("uplink_ingress");
-        let of_filter = filter("orch-no-such").map(drop).unwrap_err();
-        let of_name = tc::qdisc_add_clsact("orch-no-such").unwrap_err();
-        assert!(is_of_missing_device(&failed(of_filter)));
-        assert!(is_of_missing_device(&failed(of_name.into())));
+    fn device_that_is_gone_counts_as_missing_and_a_lack_of_privileges_does_not() {
+        let unused_index = i32::MAX.cast_unsigned();
+        let of_filter = filter(unused_index).unwrap().detach().unwrap_err();
+        let of_qdisc = tc::qdisc_add_clsact(unused_index).unwrap_err();
+        for error in [of_filter, of_qdisc.into()] {
+            let is_permitted = os_error(&error) != Some(libc::EPERM);
+            let error = attach_failed("uplink_ingress")(error);
+            assert_eq!(is_of_missing_device(&error), is_permitted, "{error:?}");
+        }
     }
 }

@@ -204,14 +204,15 @@ impl Programs {
         let pin = program.pin(device.index);
         let again = self.links.attach_device(classifier, name, &pin, device)?;
         if matches!(program, DeviceProgram::Uplink | DeviceProgram::RawUplink) {
-            self.note_ahead(&device.name);
+            self.note_ahead(device);
         }
         Ok(again)
     }
 
     /// Logs the programs of others that get an uplink's packets first, each time they change.
-    fn note_ahead(&mut self, device: &str) {
+    fn note_ahead(&mut self, device: &Device) {
         let ahead = links::programs_ahead(device);
+        let device = device.name.as_str();
         if !ahead.is_empty() && self.ahead.get(device) != Some(&ahead) {
             let programs = ahead.join(", ");
             tracing::warn!(

@@ -74,7 +74,7 @@ impl Engine {
             .inspect_image(&id)
             .await?
             .and_then(|image| image.created);
-        Ok(created.and_then(|text| Some(text.parse::<jiff::Timestamp>().ok()?.into())))
+        Ok(created.and_then(|text| text.parse::<jiff::Timestamp>().ok()?.try_into().ok()))
     }
 
     /// `None` if the engine does not have the image.

@@ -240,14 +240,15 @@ fn container_state(state: ApiState, config: &ContainerConfig) -> ContainerState 
         Some(Status::CREATED) => ContainerState::Created,
         Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => running,
         Some(Status::EMPTY) | None if state.running == Some(true) => running,
-        Some(Status::EXITED | Status::DEAD | Status::REMOVING | Status::EMPTY) | None => {
-            ContainerState::Ended(Exit {
-                code: state.exit_code.unwrap_or(0),
-                is_out_of_memory: state.oom_killed.unwrap_or(false),
-                is_interrupted: false,
-                error: state.error.unwrap_or_default(),
-            })
-        }
+        Some(
+            Status::EXITED | Status::STOPPED | Status::DEAD | Status::REMOVING | Status::EMPTY,
+        )
+        | None => ContainerState::Ended(Exit {
+            code: state.exit_code.unwrap_or(0),
+            is_out_of_memory: state.oom_killed.unwrap_or(false),
+            is_interrupted: false,
+            error: state.error.unwrap_or_default(),
+        }),
     }
 }
 

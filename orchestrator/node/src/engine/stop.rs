@@ -60,13 +60,12 @@ impl Engine {
             // this lets it begin again.
             (Some(_), None) => {
                 let options = StopContainerOptionsBuilder::new().signal(NO_SIGNAL).build();
-                docker.stop_container(id, Some(options)).await
+                docker.stop_container(id, Some(options)).await.map(drop)
             }
-            (None, _) => {
-                docker
-                    .stop_container(id, None::<StopContainerOptions>)
-                    .await
-            }
+            (None, _) => docker
+                .stop_container(id, None::<StopContainerOptions>)
+                .await
+                .map(drop),
         };
         found(stopped.map_err(self.error())).map(drop)
     }

@@ -131,6 +131,7 @@ fn swarm_container(listed: ContainerSummary, own: &NodeId) -> Option<SwarmContai
         | State::RESTARTING
         | State::STOPPING
         | State::EXITED
+        | State::STOPPED
         | State::REMOVING
         | State::DEAD => return None,
     };

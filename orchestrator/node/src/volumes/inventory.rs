@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use orch_content::walk::{self, walk};
 use orch_core::base::ids::CopyId;
 use orch_core::base::time::Timestamp;
 use orch_core::objects::disk::{DiskCopy, DiskState, DiskVolume, StagingSource};
@@ -16,7 +17,6 @@ use orch_core::objects::lineage::Lineage;
 use orch_core::tasks::agent::volume::Marker;
 use orchd_trust::durable;
 use serde::{Deserialize, Serialize};
-use walkdir::WalkDir;
 
 use super::Layout;
 use super::layout::{DATA, Description, MARKER};
@@ -201,9 +201,9 @@ impl Layout {
     }
 
     fn walk(&self, id: &CopyId) -> impl Iterator<Item = fs::Metadata> + use<> {
-        let entries = WalkDir::new(self.directory_of(id).join(DATA)).same_file_system(true);
+        let entries = walk(self.directory_of(id).join(DATA)).same_file_system(true);
         let entries = entries.into_iter().flatten();
-        entries.filter_map(|entry| entry.metadata().ok())
+        entries.filter_map(|entry| walk::metadata(&entry).ok())
     }
 
     /// The latest modification time of the files that are found within `limit`.

@@ -101,8 +101,8 @@ impl Layout {
         );
         let beside = self.copies().into_iter();
         let beside = beside.map(|id| (Some(id.clone()), self.beside(&id).join(DATA)));
-        Some(in_place)
-            .filter(|_| !is_unused)
+        (!is_unused)
+            .then_some(in_place)
             .into_iter()
             .chain(beside)
             .collect()

@@ -14,9 +14,9 @@ use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
+use orch_content::walk::{self, walk};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use walkdir::WalkDir;
 
 /// Seconds in which a second change may leave the change time as it is: small ext4 inodes store
 /// whole seconds.
@@ -67,11 +67,11 @@ impl Scan {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let (mut scan, mut suspects) = (Self::default(), Vec::new());
         let (mut unchanged, mut linked) = (Baseline::new(), HashSet::new());
-        for entry in WalkDir::new(root) {
-            let (metadata, entry) = match entry.and_then(|of| Ok((of.metadata()?, of))) {
+        for entry in walk(root) {
+            let (metadata, entry) = match walk::with_metadata(entry) {
                 Ok(found) => found,
                 Err(_) if live => continue,
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             };
             let path = entry.path().strip_prefix(root).unwrap_or(entry.path());
             let (path, age) = (path.as_os_str().as_bytes(), now - metadata.ctime());
@@ -149,16 +149,11 @@ impl Usage {
 /// The bytes that a directory takes on its disk; `None` if that is not known by the deadline.
 pub fn disk_usage(root: &Path, deadline: Option<Instant>) -> Option<u64> {
     let (mut usage, mut linked) = (Usage::default(), HashSet::new());
-    for entry in WalkDir::new(root)
-        .same_file_system(true)
-        .into_iter()
-        .flatten()
-    {
+    for entry in walk(root).same_file_system(true).into_iter().flatten() {
         if deadline.is_some_and(|deadline| Instant::now() > deadline) {
             return None;
         }
-        entry
-            .metadata()
+        walk::metadata(&entry)
             .into_iter()
             .for_each(|metadata| usage.add(&metadata, &mut linked));
     }

@@ -13,7 +13,7 @@ mod registry;
 mod ssh;
 mod stream;
 mod suggestion;
-mod tls;
+pub(crate) mod tls;
 mod transport;
 
 use std::{

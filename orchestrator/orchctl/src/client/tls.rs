@@ -16,9 +16,18 @@ use tokio_rustls::TlsConnector;
 
 use super::{Error, endpoint::TlsFiles};
 
+/// The cryptography for TLS.
+#[expect(
+    deprecated,
+    reason = "everything else uses ring, and aws-lc would be a second library"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 /// Prepares TLS with these files.
 pub fn connector(files: &TlsFiles) -> Result<TlsConnector, Error> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = provider();
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(Error::Tls)?;

@@ -113,7 +113,7 @@ fn event_line(event: &Data) -> Result<String> {
     let nanos: i128 = text(&["timeNano"])
         .parse()
         .context("an event without timeNano")?;
-    let time = Timestamp::from_nanosecond(nanos)?.to_zoned(TimeZone::system());
+    let time = Timestamp::from_nanosecond(nanos)?.to_zoned_datetime(TimeZone::system());
     // Go writes `Z` for a zone without an offset.
     let zone = match time.offset().seconds() {
         0 => "Z".to_owned(),

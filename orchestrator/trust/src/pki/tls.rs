@@ -24,7 +24,12 @@ pub const CALL_BACK: &[u8] = b"orchd-call-back/1";
 /// The protocol of a connection on which a node fetches bulk data from a manager.
 pub const BULK: &[u8] = b"orchd-bulk/1";
 
-fn provider() -> Arc<CryptoProvider> {
+/// The cryptography for TLS.
+#[expect(
+    deprecated,
+    reason = "everything else uses ring, and aws-lc would be a second library"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

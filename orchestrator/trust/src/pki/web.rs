@@ -11,7 +11,6 @@ use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyUsagePurpose, NameConstraints,
 };
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
@@ -118,7 +117,7 @@ fn decode(file: &[u8]) -> Result<(Vec<CertificateDer<'static>>, Content), String
     };
     let mut chain = pem::certificates(&text).map_err(unreadable)?;
     let key = pem::private_key(&text).map_err(unreadable)?;
-    let signer = default_provider()
+    let signer = super::tls::provider()
         .key_provider
         .load_private_key(key.clone_key().into());
     let signer = signer
@@ -177,7 +176,10 @@ mod tests {
         let authority = new_authority("dev.test", SystemTime::now()).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pem::certificates(&authority.chain).unwrap());
-        let verifier = WebPkiServerVerifier::builder(roots.into()).build().unwrap();
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(roots.into(), crate::pki::tls::provider())
+                .build()
+                .unwrap();
         let is_trusted = |name: &str| {
             let file = issue(&authority, &name.parse().unwrap(), SystemTime::now()).unwrap();
             let leaf = pem::certificates(&file).unwrap().remove(0);

@@ -251,7 +251,11 @@ fn moment(text: &str, now: Timestamp) -> Option<Timestamp> {
     }
     let at = text.parse::<jiff::Timestamp>().or_else(|_| {
         let local = text.parse::<jiff::civil::DateTime>()?;
-        Ok::<_, jiff::Error>(local.to_zoned(jiff::tz::TimeZone::system())?.timestamp())
+        Ok::<_, jiff::Error>(
+            local
+                .to_zoned_datetime(jiff::tz::TimeZone::system())?
+                .timestamp(),
+        )
     });
     timestamp(at.ok()?)
 }

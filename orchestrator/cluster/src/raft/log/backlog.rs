@@ -26,9 +26,9 @@ enum Operation {
 }
 
 /// Whether a write has succeeded. Fails unless it only lacked room.
-pub(super) fn had_room(written: io::Result<()>) -> io::Result<bool> {
+pub(super) fn had_room(written: Result<(), BackendError>) -> io::Result<bool> {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
-    match written {
+    match written.map_err(io::Error::from) {
         Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Ok(false),
         written => written.map(|()| true),
     }
@@ -64,7 +64,8 @@ impl Backlog {
 
     /// A sync that fails must not be repeated: the kernel may have dropped the data.
     fn sync(&self) -> io::Result<bool> {
-        self.file.sync_data().map(|()| true)
+        self.file.sync_data()?;
+        Ok(true)
     }
 
     /// Makes an attempt unless earlier operations wait. Without success, the operation waits too.
@@ -72,7 +73,7 @@ impl Backlog {
         &self,
         attempt: impl FnOnce() -> io::Result<bool>,
         operation: impl FnOnce() -> Operation,
-    ) -> io::Result<()> {
+    ) -> Result<(), BackendError> {
         let is_next = self.waiting().is_empty();
         if !(is_next && attempt()?) {
             self.waiting_mut().push_back(operation());
@@ -88,7 +89,7 @@ impl Backlog {
         self.waiting.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn len_after(&self, waiting: &VecDeque<Operation>) -> io::Result<u64> {
+    fn len_after(&self, waiting: &VecDeque<Operation>) -> Result<u64, BackendError> {
         let after = |len: u64, operation: &Operation| match operation {
             Operation::Write { offset, data } => len.max(offset + data.len() as u64),
             Operation::SetLen(len) => *len,
@@ -99,18 +100,18 @@ impl Backlog {
 }
 
 impl StorageBackend for Backlog {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.len_after(&self.waiting())
     }
 
-    fn read(&self, start: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, start: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let waiting = self.waiting();
         if waiting.is_empty() {
             return self.file.read(start, out);
         }
         let end = start + out.len() as u64;
         if end > self.len_after(&waiting)? {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         let in_out = |offset: u64| (offset.clamp(start, end) - start) as usize;
         let (stored, beyond) = out.split_at_mut(in_out(self.file.len()?));
@@ -132,16 +133,16 @@ impl StorageBackend for Backlog {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let attempt = || had_room(self.file.set_len(len));
         self.try_or_keep(attempt, || Operation::SetLen(len))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.try_or_keep(|| self.sync(), || Operation::Sync)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let attempt = || had_room(self.file.write(offset, data));
         self.try_or_keep(attempt, || Operation::Write {
             offset,
@@ -149,7 +150,7 @@ impl StorageBackend for Backlog {
         })
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -81,5 +81,5 @@ fn database(dir: &Path, options: &mut OpenOptions) -> Result<FileBackend, LogFil
     // An earlier process may have ended between a write and its sync.
     let synced = file.and_then(|file| file.sync_data().map(|()| file));
     let file = synced.map_err(|error| LogFileError::io(&path, error))?;
-    Ok(FileBackend::new(file)?)
+    Ok(FileBackend::new(file))
 }

@@ -36,7 +36,7 @@ impl Journal {
         // An earlier process may have ended between a write and its sync.
         file.sync_data().map_err(failed)?;
         orchd_trust::durable::sync_dir(dir).map_err(failed)?;
-        Self::on(FileBackend::new(file)?).map_err(failed)
+        Self::on(FileBackend::new(file)).map_err(failed)
     }
 
     pub fn on(file: impl StorageBackend) -> io::Result<Self> {

@@ -8,8 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use orch_core::cluster::consensus::{Batch, HardState, Member, Settings};
 use orch_core::store::Entropy;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use redb::StorageBackend;
+use rand::{RngExt as _, SeedableRng};
+use redb::{BackendError, StorageBackend};
 
 use super::*;
 use crate::raft::record;
@@ -79,24 +79,24 @@ impl Disk {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.content().seen.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let start = offset as usize;
         let content = self.content();
         let there = content.seen.get(start..start + out.len());
-        out.copy_from_slice(there.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(there.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.powered()?.seen.resize(len as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut content = self.powered()?;
         content.synced = content.seen.clone();
         content.syncs += 1;
@@ -106,10 +106,10 @@ impl StorageBackend for Disk {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut content = self.powered()?;
         if content.is_full {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         let start = offset as usize;
         content.seen[start..start + data.len()].copy_from_slice(data);

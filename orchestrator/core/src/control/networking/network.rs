@@ -136,7 +136,7 @@ pub fn is_lent(state: &State, id: &NetworkId) -> bool {
 /// A service that is on the network.
 fn user<'a>(state: &'a State, network: &Network) -> Option<&'a Service> {
     // Services cannot name the ingress network. They are on it if they name no other.
-    let named = Some(&network.id).filter(|_| !network.spec.ingress);
+    let named = (!network.spec.ingress).then_some(&network.id);
     state.services_in(named).next().map(AsRef::as_ref)
 }
 

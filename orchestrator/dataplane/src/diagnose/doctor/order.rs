@@ -13,7 +13,7 @@ pub(super) async fn check<'a>(
 ) -> Result<Check, Error> {
     let mut ahead = Vec::new();
     for device in uplinks {
-        let mut programs = programs_ahead(&device.name);
+        let mut programs = programs_ahead(device);
         programs.extend(filters_ahead(netlink, device).await?);
         ahead.push((device.name.as_str(), programs));
     }

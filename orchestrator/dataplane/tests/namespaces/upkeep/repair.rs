@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aya::EbpfLoader;
-use aya::programs::tc::TcAttachOptions;
+use aya::programs::tc::TcAttach;
 use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
 use orch_core::networking::network::Protocol;
 use orch_dataplane::Purpose;
@@ -246,8 +246,11 @@ fn doctor_and_log_name_a_program_that_gets_packets_before_orchds() {
     let program = others.program_mut("guard_ingress").unwrap();
     let program: &mut SchedClassifier = program.try_into().unwrap();
     program.load().unwrap();
-    let first = TcAttachOptions::TcxOrder(LinkOrder::first());
-    let attach = || program.attach_with_options("eth0", TcAttachType::Ingress, first);
+    let first = TcAttach::Tcx {
+        attach_type: TcAttachType::Ingress,
+        order: LinkOrder::first(),
+    };
+    let attach = || program.attach(c"eth0", first);
     host.namespace.run(attach).unwrap();
     let purpose = Purpose {
         vxlan_port: 4789,

@@ -32,14 +32,14 @@ impl<'a> Content<'a> {
         &FileMount { uid, gid, mode, .. }: &FileMount,
         task: &TaskId,
     ) -> Self {
-        let hash = Sha256::digest(&data);
+        let hash = orch_content::Digest(Sha256::digest(&data).into()).hex();
         let is_script = mode & 0o111 != 0;
         let owner = match is_script {
             true => format!("-{task}"),
             false => String::new(),
         };
         Self {
-            name: format!("{hash:x}-{uid}-{gid}-{mode:o}{owner}"),
+            name: format!("{hash}-{uid}-{gid}-{mode:o}{owner}"),
             data,
             uid,
             gid,

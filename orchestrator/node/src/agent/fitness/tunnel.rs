@@ -74,11 +74,7 @@ impl Peers {
         }
         let probed = match self.responsive.filter(|peer| settled.contains(peer)) {
             Some(peer) => BTreeSet::from([peer]),
-            None => BTreeSet::from_iter(
-                settled
-                    .into_iter()
-                    .choose_multiple(&mut rand::rng(), SAMPLE),
-            ),
+            None => BTreeSet::from_iter(settled.into_iter().sample(&mut rand::rng(), SAMPLE)),
         };
         let silent = plane.silent(probed.clone(), TIMEOUT).await?;
         self.responsive = probed.difference(&silent).copied().choose(&mut rand::rng());

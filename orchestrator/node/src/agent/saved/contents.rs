@@ -55,7 +55,7 @@ impl Contents {
         }
         let content = &file.spec.data.0;
         let hash = Sha256::new_with_prefix(self.key()?).chain_update(content);
-        let name = format!("{:x}", hash.finalize());
+        let name = orch_content::Digest(hash.finalize().into()).hex();
         if !self.stored.values().any(|known| name_in(known) == name) {
             self.write(&name, content)?;
         }

@@ -10,11 +10,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use orch_content::walk::walk;
 use orch_core::objects::Content;
 use orchd_trust::durable;
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
-use walkdir::WalkDir;
 
 use crate::options::Options;
 use crate::volumes::layout::DATA;
@@ -79,7 +79,7 @@ impl Mirror<'_> {
     }
 
     fn clone_tree(&mut self) -> io::Result<()> {
-        let entries = WalkDir::new(self.data).into_iter().flatten();
+        let entries = walk(self.data).into_iter().flatten();
         for entry in entries.filter(|entry| entry.file_type().is_file()) {
             let relative = entry.path().strip_prefix(self.data);
             self.update_file(relative.map_err(io::Error::other)?)?;

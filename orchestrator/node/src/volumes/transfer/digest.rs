@@ -11,11 +11,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use nix::fcntl::OFlag;
+use orch_content::walk::walk;
 use orch_core::objects::Content;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use twox_hash::XxHash3_128;
-use walkdir::WalkDir;
 
 use crate::options::Options;
 use crate::volumes::sandbox::{Sandbox, View};
@@ -58,7 +58,7 @@ pub(crate) async fn read(
 /// The paths of all regular files below a directory that does not change.
 pub(crate) fn all_files(data: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut paths = Vec::new();
-    for entry in WalkDir::new(data) {
+    for entry in walk(data) {
         let entry = entry?;
         if entry.file_type().is_file() {
             let path = entry.path().strip_prefix(data).map_err(io::Error::other)?;

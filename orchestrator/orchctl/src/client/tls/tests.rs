@@ -7,7 +7,6 @@ use clap::Parser as _;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::{
     RootCertStore, ServerConfig,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer},
     server::WebPkiClientVerifier,
 };
@@ -40,7 +39,7 @@ fn signed(by: &Authority) -> (CertificateDer<'static>, KeyPair) {
 async fn daemon(ca: &Authority) -> String {
     let mut clients = RootCertStore::empty();
     clients.add(ca.der().clone()).unwrap();
-    let provider = Arc::new(ring::default_provider());
+    let provider = super::provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(clients.into(), provider.clone());
     let (certificate, key) = signed(ca);
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();

@@ -48,7 +48,7 @@ fn is_same(given: &str, secret: &str) -> bool {
 
 fn random_secret() -> Result<String> {
     let mut bytes = [0; 24];
-    rustls::crypto::ring::default_provider()
+    crate::client::tls::provider()
         .secure_random
         .fill(&mut bytes)
         .map_err(|_| anyhow!("cannot create a login link: the system gave no random bytes"))?;

@@ -9,7 +9,11 @@ use crate::spec::schedule::expression;
 
 /// `2026-01-01 03:00:00 CET`. Text that is no timestamp stays as it is.
 pub fn local_time(time: &str, zone: &TimeZone) -> String {
-    let show = |at: Timestamp| at.to_zoned(zone.clone()).strftime("%F %T %Z").to_string();
+    let show = |at: Timestamp| {
+        at.to_zoned_datetime(zone.clone())
+            .strftime("%F %T %Z")
+            .to_string()
+    };
     time.parse().map_or_else(|_| time.to_owned(), show)
 }
 

@@ -137,7 +137,7 @@ impl Scene {
             is_disk_short: self.is_disk_short,
             is_written_since_move: self.is_written_since_move,
             has_snapshot: self.has_snapshot,
-            evidence: Some(&evidence).filter(|_| self.has_manager_responded),
+            evidence: self.has_manager_responded.then_some(&evidence),
             ..Case::of(&self.copy, Some(&self.record), &NodeId::from_random(OWN))
         })
     }

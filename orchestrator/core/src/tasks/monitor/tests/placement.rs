@@ -1,7 +1,7 @@
 //! Where tasks go when memory is measured.
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Cluster, MIB, NODE};
 use crate::cluster::plan::{Plan, foresee};

@@ -49,7 +49,7 @@ fn more_urgent_reason_wins_in_either_order_and_a_hold_stops_only_drains_and_evic
         }
         let is_held = [Reason::Eviction, Reason::Drain].contains(&urgent);
         let held = winner(&[wish(urgent), Wish::Keep, hold(1)]);
-        assert_eq!(held, Some(urgent).filter(|_| !is_held));
+        assert_eq!(held, (!is_held).then_some(urgent));
         assert_eq!(
             winner(&[wish(urgent), hold(2)]),
             Some(urgent),

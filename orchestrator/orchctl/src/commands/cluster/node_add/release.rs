@@ -172,7 +172,7 @@ impl Release {
 }
 
 fn sha256(data: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(data))
+    orch_content::Digest(Sha256::digest(data).into()).hex()
 }
 
 /// A file's checksum in lower case, from the output of `sha256sum`.

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use orch_api_types::orch::{
     self, PlanAccepted, PlanStatus, StackRestorePreview, StackRestoreRequest,
 };
@@ -17,7 +17,10 @@ use crate::commands::warn;
 use crate::{input, output, view};
 
 pub async fn run(client: &Client, project: &str, args: &ComposeRestore) -> Result<()> {
-    let at = args.at.as_ref().map(|text| parse_time(text, &Zoned::now()));
+    let at = args
+        .at
+        .as_ref()
+        .map(|text| parse_time(text, &ZonedDateTime::now()));
     let request = StackRestoreRequest {
         backup: args.backup.clone(),
         at: at.transpose()?.map(|time| time.to_string()),
@@ -105,8 +108,8 @@ async fn aftermath(client: &Client, project: &str, plan: &str, success: &str) ->
 }
 
 /// The end of the second that a user means. A time of day is the last one that has passed.
-fn parse_time(text: &str, now: &Zoned) -> Result<Timestamp> {
-    let local = |time: DateTime| time.to_zoned(now.time_zone().clone());
+fn parse_time(text: &str, now: &ZonedDateTime) -> Result<Timestamp> {
+    let local = |time: DateTime| time.to_zoned_datetime(now.time_zone().clone());
     let time = if let Ok(time) = text.parse::<Timestamp>() {
         time
     } else if let Ok(time) = text.parse::<DateTime>() {
@@ -134,7 +137,7 @@ mod tests {
     #[test]
     fn time_is_local_has_passed_and_includes_its_second() {
         let now: Timestamp = "2026-03-02T11:00:00Z".parse().unwrap();
-        let now = now.to_zoned(TimeZone::posix("CET-1").unwrap());
+        let now = now.to_zoned_datetime(TimeZone::posix("CET-1").unwrap());
         for (text, expected) in [
             ("9:30", "2026-03-02T08:30:00"),
             ("12:00", "2026-03-02T11:00:00"),
