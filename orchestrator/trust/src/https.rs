@@ -2,17 +2,26 @@
 //! notifications. It follows no redirects and has no timeout.
 
 use std::io;
+use std::sync::Arc;
 
 use hyper::body::Body;
 use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
+use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
-
-use crate::pki::tls::provider;
 
 /// Sends requests with bodies of type `B` to their URLs.
 pub type Client<B> = legacy::Client<HttpsConnector<HttpConnector>, B>;
+
+/// The cryptography for TLS.
+#[expect(
+    deprecated,
+    reason = "everything else uses ring, and aws-lc would be a second library"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// A client that refuses `http` URLs. Without `tls`, it is one for those.
 pub fn client<B: Body<Data: Send> + Send>(tls: Option<ClientConfig>) -> Client<B> {

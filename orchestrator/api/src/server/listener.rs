@@ -126,7 +126,7 @@ fn verifying(
     clients: Option<Arc<RootCertStore>>,
     admits_anonymous: bool,
 ) -> anyhow::Result<ConfigBuilder<ServerConfig, WantsServerCert>> {
-    let provider = orchd_trust::pki::tls::provider();
+    let provider = orchd_trust::https::provider();
     let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let config = config.with_safe_default_protocol_versions()?;
     let Some(clients) = clients else {

@@ -207,7 +207,7 @@ impl Authority {
         let read = |file: &Path| CertificateDer::from_pem_file(file).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(read(&self.file("ca"))).unwrap();
-        let provider = orchd_trust::pki::tls::provider();
+        let provider = orchd_trust::https::provider();
         let config = ClientConfig::builder_with_provider(provider);
         let config = config.with_safe_default_protocol_versions().unwrap();
         let config = config.with_root_certificates(roots);

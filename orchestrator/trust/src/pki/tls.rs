@@ -15,6 +15,7 @@ use rustls::{
 
 use super::credentials::Credentials;
 use super::{Identity, PkiError, RootCertificate, RootDigest, role_name};
+use crate::https::provider;
 use orch_core::objects::node::Role;
 
 /// gRPC is HTTP/2.
@@ -23,15 +24,6 @@ const ALPN: &[u8] = b"h2";
 pub const CALL_BACK: &[u8] = b"orchd-call-back/1";
 /// The protocol of a connection on which a node fetches bulk data from a manager.
 pub const BULK: &[u8] = b"orchd-bulk/1";
-
-/// The cryptography for TLS.
-#[expect(
-    deprecated,
-    reason = "everything else uses ring, and aws-lc would be a second library"
-)]
-pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
 
 fn store(roots: &[RootCertificate]) -> Result<Arc<RootCertStore>, PkiError> {
     let mut store = RootCertStore::empty();

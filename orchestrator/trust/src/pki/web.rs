@@ -117,7 +117,7 @@ fn decode(file: &[u8]) -> Result<(Vec<CertificateDer<'static>>, Content), String
     };
     let mut chain = pem::certificates(&text).map_err(unreadable)?;
     let key = pem::private_key(&text).map_err(unreadable)?;
-    let signer = super::tls::provider()
+    let signer = crate::https::provider()
         .key_provider
         .load_private_key(key.clone_key().into());
     let signer = signer
@@ -177,7 +177,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pem::certificates(&authority.chain).unwrap());
         let verifier =
-            WebPkiServerVerifier::builder_with_provider(roots.into(), crate::pki::tls::provider())
+            WebPkiServerVerifier::builder_with_provider(roots.into(), crate::https::provider())
                 .build()
                 .unwrap();
         let is_trusted = |name: &str| {
