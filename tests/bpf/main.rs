@@ -8,11 +8,6 @@
 //! packet has no tunnel key, the VXLAN device's note of the network and the sending host. Other
 //! tests cover what depends on these: `orchestrator/dataplane/tests`, between network namespaces,
 //! and the scenarios in the lab.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stderr,
-    reason = "a world that cannot be set up is a failed test, and a test may say why"
-)]
 
 mod budget;
 mod conntrack;

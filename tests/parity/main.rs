@@ -3,7 +3,6 @@
 //!
 //! `cargo xtask test parity [FILTER]` runs these scenarios as root. A scenario is one lab with both
 //! clusters. Its cases are services that go through the scenario's fault side by side.
-#![expect(clippy::print_stdout, reason = "a scenario reports its outcomes")]
 
 mod case;
 mod cluster;

@@ -1,7 +1,6 @@
 //! The real Traefik and the real HAProxy in front of services.
 //!
 //! `cargo xtask test proxies` makes images of both programs, and runs these scenarios as root.
-#![expect(clippy::print_stdout, reason = "a scenario reports its figures")]
 
 mod addresses;
 #[path = "../e2e/encryption/capture.rs"]

@@ -4,7 +4,6 @@
 //! `cargo xtask test vm` builds what the tests need and runs them as root, one after the other. The
 //! lab's hosts have the same Debian, but use the kernel of this machine. So this folder only has
 //! tests that the lab cannot run.
-#![expect(clippy::print_stdout, reason = "a scenario says how far it is")]
 
 mod apparmor;
 mod arm64;

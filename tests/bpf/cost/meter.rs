@@ -89,7 +89,7 @@ impl Meter {
         const IFINDEX: usize = 10;
         let mut words: Words = [0; _];
         (words[TICK], words[NANOSECONDS]) = (self.tick, 1_000_000_000_000);
-        self.words.set(0, words, 0).unwrap();
+        self.words.set(0, &words, 0).unwrap();
         let (mut context, mut out) = ([0_u32; 48], vec![0_u8; 4096]);
         context[IFINDEX] = ifindex;
         let mut attribute = [
@@ -218,7 +218,6 @@ fn is(instruction: &bpf_insn, code: u8, source: u32) -> bool {
 fn instruction(code: u8, [destination, source]: [u8; 2], off: i16, imm: i32) -> bpf_insn {
     bpf_insn {
         code,
-        _bitfield_align_1: [],
         _bitfield_1: bpf_insn::new_bitfield_1(destination, source),
         off,
         imm,

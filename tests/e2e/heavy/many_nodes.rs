@@ -1,7 +1,5 @@
 //! A cluster of 32 real nodes grows, deploys, and loses its leader and a quarter of its nodes.
 
-#![expect(clippy::print_stdout, reason = "the scenario reports its figures")]
-
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};

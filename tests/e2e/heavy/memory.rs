@@ -43,7 +43,6 @@ fn docker_swarm_goes_through_the_same_steps_for_comparison() -> Result<()> {
 }
 
 /// Returns the number of OOM kills.
-#[expect(clippy::print_stdout, reason = "the comparison is the result")]
 fn fill_lose_and_update(daemon: Daemon) -> Result<u64> {
     let options = Options {
         memory: Some(NODE),

@@ -29,7 +29,6 @@ pub fn primary(stage: &Stage, service: &str, old: Option<&Task>) -> Result<Task>
     })
 }
 
-#[expect(clippy::print_stdout, reason = "the times are a result of the test")]
 pub fn report(times: &str) {
     println!("{REPORT}{times}");
 }

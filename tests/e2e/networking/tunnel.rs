@@ -90,7 +90,7 @@ fn change_ways(host: Host, other: Host, receiver: &Place) -> Result<()> {
     for _ in 0..CHANGES {
         direct.remove(&other)?;
         more(receiver)?;
-        direct.insert(other, uplink, 0)?;
+        direct.insert(&other, &uplink, 0)?;
         more(receiver)?;
     }
     Ok(())

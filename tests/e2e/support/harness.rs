@@ -112,7 +112,6 @@ fn run_lab(options: Options, play: impl FnOnce(&Stage) -> Result<()>) -> Result<
 }
 
 /// Prints the end of each orchd's log, because the next lab replaces the logs.
-#[expect(clippy::print_stdout, reason = "cargo test shows it with the failure")]
 fn print_logs(hosts: &[Host]) {
     const LINES: usize = 25;
     for host in hosts {

@@ -122,7 +122,6 @@ fn task_is_silent_while_its_daemon_hangs(
     Ok(())
 }
 
-#[expect(clippy::print_stdout, reason = "the time is a result")]
 fn cut_off(operator: &Operator<'_>, local: &mut Client, owner: Host) -> Result<()> {
     owner.signal(Daemon::Orchd, "STOP")?;
     links::cut(&owner.name())?;

@@ -48,7 +48,6 @@ impl Operator<'_> {
     }
 
     /// Like [`Self::run`], for a script that waits for something slow.
-    #[expect(clippy::print_stdout, reason = "cargo test shows it with a failure")]
     pub fn run_within(&self, script: &str, limit: Duration) -> Result<String> {
         let shell = lab::shell(self.manager, &format!("set -e; {script}"));
         let output = shell.limit(limit).output()?;

@@ -256,8 +256,8 @@ pub fn resolve_here(server: IpAddr, name: &str) -> io::Result<(u8, Vec<Ipv4Addr>
     assert_eq!(answer[..2], query[..2], "the answer has the question's id");
     let count = usize::from(u16::from_be_bytes([answer[6], answer[7]]));
     // Each record: a pointer to the name (2), type, class, TTL, length (10), the address (4).
-    let records = answer[query.len()..].chunks_exact(16).take(count);
-    let address = |record: &[u8]| Ipv4Addr::new(record[12], record[13], record[14], record[15]);
+    let records = answer[query.len()..].as_chunks::<16>().0.iter().take(count);
+    let address = |record: &[u8; 16]| Ipv4Addr::new(record[12], record[13], record[14], record[15]);
     let addresses: Vec<_> = records.map(address).collect();
     assert_eq!(
         addresses.len(),

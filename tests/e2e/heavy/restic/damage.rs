@@ -95,7 +95,6 @@ async fn every_file_is_needed(root: &Path, client: &Client, id: &str) -> Result<
     restic.verify(id).await.map(drop)
 }
 
-#[expect(clippy::print_stdout, reason = "cargo test shows it with a failure")]
 async fn is_noticed(root: &Path, client: &Client, id: &str) -> Result<()> {
     let verified = client.restic().await?.verify(id).await;
     let error = verified.err().context("it was verified")?.to_string();

@@ -57,7 +57,6 @@ fn failed_requests_cause_no_wrong_result_with_the_newest_restic() -> Result<()> 
     with_restic(NEWEST, play())
 }
 
-#[expect(clippy::print_stdout, reason = "cargo test shows it with a failure")]
 async fn play() -> Result<()> {
     let (server, mut cells) = (&Server::start().await?, Vec::new());
     for call in CALLS {

@@ -1,8 +1,6 @@
 //! A month in half an hour: rounds of deployments, branches, backups, renewals and elections, after
 //! each of which the nodes' resources are measured. No daemon restarts, because that hides leaks.
 
-#![expect(clippy::print_stdout, reason = "the scenario reports its figures")]
-
 mod levels;
 
 use std::time::{Duration, Instant};

@@ -53,11 +53,11 @@ fn map_entries_changed_by_other_programs_are_found_and_repaired() {
     let mut endpoints = foreign::<EndpointKey, Endpoint>(host, "ENDPOINTS");
     endpoints.remove(&key(task.address)).unwrap();
     endpoints
-        .insert(key(overlay(77)), Endpoint::default(), 0)
+        .insert(&key(overlay(77)), &Endpoint::default(), 0)
         .unwrap();
     let mut altered = endpoints.get(&key(client.address), 0).unwrap();
     altered.node = Address::MESH;
-    endpoints.insert(key(client.address), altered, 0).unwrap();
+    endpoints.insert(&key(client.address), &altered, 0).unwrap();
 
     let shown = |address: std::net::IpAddr| format!("{}/{address}", crate::lab::VNI);
     let mut wrong = vec![

@@ -21,7 +21,7 @@ pub(super) fn age_flows(host: &Host, seconds: u32) {
         let mut flows = HashMap::<_, FlowKey, Flow>::try_from(Map::LruHashMap(map)).unwrap();
         for (key, mut flow) in Vec::from_iter(flows.iter().flatten()) {
             (flow.opened, flow.last_seen) = (flow.opened - seconds, flow.last_seen - seconds);
-            flows.insert(key, flow, 0).unwrap();
+            flows.insert(&key, &flow, 0).unwrap();
         }
     }
 }
@@ -32,7 +32,7 @@ pub(super) fn age_move(host: &Host, seconds: u32) {
     let mut entries = HashMap::<_, u32, Floating>::try_from(Map::HashMap(map)).unwrap();
     let mut entry = entries.get(&1, 0).unwrap();
     entry.learning_until -= seconds;
-    entries.insert(1, entry, 0).unwrap();
+    entries.insert(&1, &entry, 0).unwrap();
 }
 
 /// Removes a host's connections, as the loss of their tasks' node does.
