@@ -26,13 +26,6 @@ fn yaml(node: &Node, interpolated: bool) -> Yaml<'_> {
                 true => Cow::Owned(text.replace('$', "$$")),
                 false => Cow::Borrowed(text.as_str()),
             };
-            if written.contains(is_unescaped_by_emitter) {
-                return Yaml::Representation(
-                    escape(&written).into(),
-                    ScalarStyle::DoubleQuoted,
-                    None,
-                );
-            }
             // The emitter quotes texts that look like another type. It does not know all forms of
             // numbers, and would also quote the numbers that must not have quotes.
             let style = match scalar::number(text) {
@@ -58,24 +51,6 @@ fn yaml(node: &Node, interpolated: bool) -> Yaml<'_> {
             Yaml::Mapping(entries.collect::<Mapping<'_>>())
         }
     }
-}
-
-/// Whether the emitter would write a character that libyaml refuses or takes for a line break.
-fn is_unescaped_by_emitter(c: char) -> bool {
-    matches!(
-        c,
-        '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}'
-    )
-}
-
-/// The content of a double-quoted scalar.
-fn escape(text: &str) -> String {
-    let escaped = text.chars().map(|c| match c {
-        '"' | '\\' => format!("\\{c}"),
-        _ if c.is_control() || is_unescaped_by_emitter(c) => format!("\\u{:04X}", u32::from(c)),
-        _ => c.to_string(),
-    });
-    escaped.collect()
 }
 
 /// Docker's client reads `depends_on` as a list of names, so it is written as one if that loses
