@@ -166,10 +166,8 @@ impl Host {
         });
         let run_dir = tempfile::tempdir().unwrap();
         let starter = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/namespaces/wireguard.sh");
-        // `cargo xtask test bpf` builds this program, one directory above the tests.
-        let program = std::env::current_exe()
-            .unwrap()
-            .with_file_name("../orchd-wireguard");
+        // `cargo xtask test bpf` builds this program.
+        let program = concat!(env!("CARGO_TARGET_TMPDIR"), "/../debug/orchd-wireguard");
         symlink(starter, run_dir.path().join("start")).unwrap();
         symlink(program, run_dir.path().join("orchd-wireguard")).unwrap();
         let host = Self {
