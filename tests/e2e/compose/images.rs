@@ -180,11 +180,11 @@ impl Scene<'_> {
             mount --bind /run/small $0";
         let n4 = self.stage.host(4)?;
         let list = |host| {
-            anyhow::Ok(
-                self.stage
-                    .engine(host, &["images", "--format", "{{.Repository}}"])?
-                    .stdout,
-            )
+            let images = ["images", "--format", "{{.Repository}}"];
+            let listed = self.stage.engine(host, &images)?;
+            // The engine fails to list its images while it deletes one.
+            ensure!(listed.success(), "{}", listed.stderr);
+            Ok(listed.stdout)
         };
         contains(&list(host)?, &["orchd.internal/app"])?;
         host.cmd("sh")?.args(["-ec", FILL]).arg(directory).ok()?;
