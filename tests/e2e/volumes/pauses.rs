@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use orch_lab::lab::{Kind, Options};
+use xtask_base::cmd::Cmd;
 use xtask_base::wait::secs;
 
 use super::Operator;
@@ -17,9 +18,13 @@ fn task_runs_on_after_a_stalled_disk_has_failed_its_pause() -> Result<()> {
         let manager = stage.host(1)?;
         let operator = &Operator { stage, manager };
         let on_host = |script: &str| manager.cmd("sh")?.arg("-ec").arg(script).ok();
+        // A full host has neither mkfs nor the files of loop devices.
+        let image = manager.path("/var/slow.img")?;
+        Cmd::new("mkfs.ext4").arg("-q").arg(image).arg("64M").ok()?;
         on_host(
             "test -e /sys/fs/cgroup/cgroup.controllers
-             truncate -s 64M /var/slow.img; mkfs.ext4 -q /var/slow.img
+             mknod /dev/loop-control c 10 237
+             for minor in $(seq 0 63); do mknod /dev/loop$minor b 7 $minor; done
              mkdir /srv/slow; mount -o loop /var/slow.img /srv/slow",
         )?;
         operator.add_repository("/var/repository", "")?;
