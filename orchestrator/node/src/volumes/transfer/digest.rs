@@ -11,7 +11,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use nix::fcntl::OFlag;
-use orch_content::walk::walk;
+use orch_content::walk::{self, walk};
 use orch_core::objects::Content;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -59,8 +59,9 @@ pub(crate) async fn read(
 pub(crate) fn all_files(data: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut paths = Vec::new();
     for entry in walk(data) {
-        let entry = entry?;
-        if entry.file_type().is_file() {
+        // This fails for a path that is too long to open, which both ends would take for no file.
+        let (metadata, entry) = walk::with_metadata(entry)?;
+        if metadata.is_file() {
             let path = entry.path().strip_prefix(data).map_err(io::Error::other)?;
             paths.push(path.as_os_str().as_bytes().to_vec());
         }
@@ -222,5 +223,18 @@ mod tests {
         assert_eq!(found.unwrap(), Digest::Changed);
         canceled.cancel();
         assert!(digest(data.path(), b"file", |_, _| true, &canceled).is_err());
+    }
+
+    #[test]
+    fn file_whose_path_is_too_long_to_compare_is_an_error() {
+        let data = tempfile::tempdir().unwrap();
+        let half = format!("{}/", "d".repeat(200)).repeat(15);
+        let (upper, lower) = (data.path().join(&half), data.path().join("lower"));
+        fs::create_dir_all(&upper).unwrap();
+        fs::create_dir_all(lower.join(&half)).unwrap();
+        fs::write(lower.join(&half).join("file"), "1").unwrap();
+        fs::rename(lower, upper.join("lower")).unwrap();
+        let error = all_files(data.path()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidFilename);
     }
 }
