@@ -46,28 +46,27 @@ pub fn for_error(error: &clap::Error) -> Option<String> {
     ))
 }
 
-/// What takes the place of a verb of Docker Compose, or of a `flag` of `command`.
+/// What takes the place of a verb of Docker Compose, or of a `flag` of `command`. The line has
+/// not been parsed, so this names only the words that replace the verb.
 fn for_compose(verb: &str, command: &str, flag: &str) -> Option<String> {
     let instead = match (verb, command, flag) {
         ("attach", ..) => "orchctl attach PROJECT_SERVICE",
         ("events", ..) => "orchctl events",
-        ("pause" | "unpause", ..) => "orchctl compose stop and start",
+        ("pause" | "unpause", ..) => "stop and start",
         ("push" | "publish" | "bridge" | "convert", ..) => {
             return Some(format!("Use: docker compose {verb}"));
         }
-        ("commit" | "export", ..) => "orchctl compose cp SERVICE:PATH PATH",
+        ("commit" | "export", ..) => "cp SERVICE:PATH PATH",
         ("stats", ..) => "orchctl stats",
         ("volumes", ..) => "orchctl volume ls",
-        ("watch", ..) | (_, "up", "--watch" | "-w") => {
-            "orchctl compose up -d --build, after each change"
-        }
-        (_, "up", "--no-start") => "orchctl compose create",
-        (_, "up" | "create", "--no-recreate") => "orchctl compose start",
-        (_, "up", "--always-recreate-deps") => "orchctl compose up --force-recreate",
+        ("watch", ..) | (_, "up", "--watch" | "-w") => "up -d --build, after each change",
+        (_, "up", "--no-start") => "create",
+        (_, "up" | "create", "--no-recreate") => "start",
+        (_, "up", "--always-recreate-deps") => "up --force-recreate",
         (_, "up", "--attach" | "--no-attach" | "--timestamps" | "--no-log-prefix") => {
-            "orchctl compose up -d, then orchctl compose logs -f"
+            "up -d, then logs -f"
         }
-        (_, "restart", "-t" | "--timeout") => "orchctl compose stop -t SECONDS, then start",
+        (_, "restart", "-t" | "--timeout") => "stop -t SECONDS, then start",
         (_, "build" | "up", "--platform") => {
             "\"platform: OS/ARCH\" in the Compose file. The default is the nodes' platform"
         }
@@ -128,8 +127,8 @@ mod tests {
                 "Use: orchctl service scale SERVICE=0",
             ),
             ("compose build --platform x", "Use: \"platform: OS/ARCH\""),
-            ("compose watch", "Use: orchctl compose up -d --build"),
-            ("compose up --no-recreate", "Use: orchctl compose start"),
+            ("compose watch", "Use: up -d --build"),
+            ("compose up --no-recreate", "Use: start"),
             (
                 "compose config --volumes",
                 "Use: docker compose config --volumes",

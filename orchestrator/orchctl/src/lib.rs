@@ -8,6 +8,7 @@
 //! unpacks its files.
 
 pub mod adopt;
+pub mod advice;
 pub mod args;
 pub mod client;
 pub mod commands;

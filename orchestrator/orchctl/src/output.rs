@@ -11,6 +11,7 @@ use std::{
 use anstream::{AutoStream, ColorChoice};
 use orch_api_types::text::printable;
 
+use crate::advice;
 use crate::format::{Tone, paint_table};
 
 /// Whether `--debug` was typed.
@@ -53,7 +54,7 @@ pub fn print(text: &str) -> io::Result<()> {
 
 /// Writes text that may quote containers or engines to stdout, with control characters escaped.
 pub fn report(text: &str) -> io::Result<()> {
-    print(&printable(text))
+    print(&printable(&advice::complete(text)))
 }
 
 /// Writes `text` and a newline to stdout.
@@ -63,7 +64,8 @@ pub fn line(text: &str) -> io::Result<()> {
 
 /// Writes `text` and a newline to stderr. A closed stderr is not worth failing for.
 pub fn diagnostic(text: &str) {
-    writeln!(io::stderr().lock(), "{}", printable(text)).unwrap_or_default();
+    let text = printable(&advice::complete(text));
+    writeln!(io::stderr().lock(), "{text}").unwrap_or_default();
 }
 
 /// Writes a warning to stderr, unless this process has done so before.

@@ -7,6 +7,7 @@
 pub mod branch;
 pub mod data;
 pub mod graph;
+pub mod hint;
 pub mod history;
 mod interruption;
 pub mod labels;

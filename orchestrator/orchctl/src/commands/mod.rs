@@ -12,6 +12,7 @@ mod filters;
 mod http;
 mod image;
 mod inspect;
+mod invocation;
 mod lookup;
 mod manual;
 mod networking;
@@ -30,6 +31,7 @@ use services::{plan, rebalance, schedule, service, service_logs, why};
 use anyhow::{Result, bail};
 
 use crate::{
+    advice,
     args::{Cli, Command, NodeCommand, StackVerb},
     client::{Client, Endpoint, environment, use_config, with_causes},
     output,
@@ -38,6 +40,7 @@ use crate::{
 /// Runs one command line.
 pub async fn run(cli: Cli) -> Result<()> {
     output::set_debugging(cli.connection.is_debugging());
+    advice::remember(invocation::of(&cli, &environment));
     if let Some(folder) = &cli.connection.config {
         use_config(folder);
     }

@@ -14,6 +14,7 @@ use super::directory::{Mode, Shipment};
 use super::mounts::{Mount, Source};
 use super::swaps::refusal_of_parts;
 use super::{DIRECTORY, FormerMounts, Project, text};
+use crate::advice;
 
 fn is_written(name: &str, volumes: &[NodeVolume]) -> bool {
     volumes
@@ -181,8 +182,9 @@ fn refusal(service: &str, mount: &Mount, old: &DeployedMount) -> Option<String> 
     Some(format!(
         "services.{service}.volumes has {source} in place of {former}, whose data is in the volume \
          {} and not in the local directory. Keep the relative path, or copy the data with \
-         \"orchctl compose cp\" and add \"x-orch: {{moved: {{{source}: {source}}}}}\" to the \
+         \"{}\" and add \"x-orch: {{moved: {{{source}: {source}}}}}\" to the \
          Compose file",
-        old.source
+        old.source,
+        advice::compose("cp")
     ))
 }

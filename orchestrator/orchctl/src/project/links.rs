@@ -8,6 +8,7 @@ use orch_api_types::orch::NodeVolume;
 use super::Project;
 use super::directory::shown;
 use super::mounts::Source;
+use crate::advice;
 
 impl Project {
     /// Gives such paths one volume: the one that has data, or else that of the real path. `resolve`
@@ -38,9 +39,10 @@ impl Project {
                 match has_data {
                     true => self.warnings.push(format!(
                         "{} and {} are one directory here, but each has its own data on the \
-                         cluster: merge it with \"orchctl compose cp\", and mount only one path",
+                         cluster: merge it with \"{}\", and mount only one path",
                         shown(&alias),
-                        shown(&kept)
+                        shown(&kept),
+                        advice::compose("cp")
                     )),
                     false => self.merge(&alias, &kept),
                 }

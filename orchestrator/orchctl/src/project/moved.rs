@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use super::directory::{Directory, shown};
 use super::nested::Outer;
 use super::{Project, Surroundings, normalized};
+use crate::advice;
 
 /// The rest of the relative path `inner` below `outer`, which may be `.`.
 fn below<'a>(inner: &'a Path, outer: &Path) -> Option<&'a Path> {
@@ -55,9 +56,10 @@ impl Project {
             let Some(holder) = keys.find(|other| self.volume_of(other) == outer.volume) else {
                 self.refusals.push(format!(
                     "x-orch.moved: the data of {} is in the former volume of {}, which now has \
-                     another one. Fetch it with \"orchctl compose cp\" instead",
+                     another one. Fetch it with \"{}\" instead",
                     shown(&key),
-                    shown(&outer.key)
+                    shown(&outer.key),
+                    advice::compose("cp")
                 ));
                 continue;
             };

@@ -17,6 +17,7 @@ use super::directory::{Kind, shown};
 use super::mounts::{Mount, Source};
 use super::volumes::OVERLAID;
 use super::{FormerMounts, Project, entries, text};
+use crate::advice;
 
 /// What this machine has at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -388,8 +389,9 @@ impl Project {
             "A global service has a copy on each node"
         } else if exists && self.directories[key].is_writable && !is_declared {
             &format!(
-                "To join them, copy the inner one's files into the outer mount with \"orchctl \
-                 compose cp\", and run down, \"orchctl volume rm {volume}\" and up"
+                "To join them, copy the inner one's files into the outer mount with \"{}\", \
+                 and run down, \"orchctl volume rm {volume}\" and up",
+                advice::compose("cp")
             )
         } else if exists {
             "A new mount would hide what the outer one's volume has there"

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::directory::{Mode, Shipment};
 use super::mounts::{Mount, Source};
 use super::{Plan, Project, items, push, text};
+use crate::advice;
 
 /// Where a service may run.
 #[derive(Debug, Clone, Default)]
@@ -60,7 +61,8 @@ pub fn data_apart<'a>(
                 refusals.insert(format!(
                     "the services with the volumes {other} (on {home}) and {name} (on {node}) must \
                      share a node: run \"orchctl volume move {name} --to {home}\" first. If a \
-                     deployed constraint prevents that, run \"orchctl compose down\" before it"
+                     deployed constraint prevents that, run \"{}\" before it",
+                    advice::compose("down")
                 ));
             }
         }

@@ -24,7 +24,7 @@ pub fn ignored_extensions(file: &Node) -> Vec<Diagnostic> {
             _ => ":".to_owned(),
         };
         value.fault(format!(
-            "x-orch.{key} is ignored in a stack{advice} deploy with \"orchctl compose up\""
+            "x-orch.{key} is ignored in a stack{advice} deploy the file with \"orchctl compose\""
         ))
     });
     warnings.collect()

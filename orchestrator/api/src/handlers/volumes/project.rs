@@ -125,7 +125,7 @@ async fn remove(
         let reason = format!("project {stack} has no backup with the ID {id}");
         return Err(ApiError::new(http::StatusCode::NOT_FOUND, reason));
     };
-    found.check_removal(&state).map_err(|reason| {
+    found.check_removal(&state, &stack).map_err(|reason| {
         let id = found.short_id();
         ApiError::bad_request(format!("cannot remove backup {id}: {reason}"))
     })?;

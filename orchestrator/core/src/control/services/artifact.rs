@@ -161,7 +161,7 @@ pub(crate) fn check_artifacts(state: &State, spec: &ServiceSpec) -> Result<(), C
     let container = &spec.task.container;
     if let Some(archive) = container.archives().find(|id| state.artifact(id).is_none()) {
         return Err(ControlError::FailedPrecondition(format!(
-            "the cluster does not have the files {archive}: deploy with \"orchctl compose up\""
+            "the cluster does not have the files {archive}: deploy the project again"
         )));
     }
     check_platform(state, container)

@@ -33,7 +33,7 @@ pub(super) fn skip(state: &State, stored: &StackPlan, index: usize) -> Option<Ef
     let starts = matches!(step.action, Action::Deploy { .. } | Action::Start);
     if starts && state.member(job).is_some_and(|member| member.is_suspended) {
         let reason = "the project's data has been restored since it ran; \
-                      \"orchctl compose up\" runs it again";
+                      the next \"up\" runs it again";
         return Some(Effect::Kept(reason.to_owned()));
     }
     if !matches!(plan.verb, Verb::Start | Verb::Restart) || !has_failed(state, job) {
@@ -45,7 +45,7 @@ pub(super) fn skip(state: &State, stored: &StackPlan, index: usize) -> Option<Ef
         .all(|name| service(name).is_some_and(|dependent| has_served(state, stored, dependent)));
     (have_served && !dependents.is_empty()).then(|| {
         let reason = "it has failed, and its dependents have run without that; \
-                      \"orchctl compose up\" runs it again";
+                      the next \"up\" runs it again";
         Effect::Kept(reason.to_owned())
     })
 }

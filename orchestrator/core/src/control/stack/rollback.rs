@@ -172,7 +172,7 @@ fn default_target<'a>(state: &'a State, stack: &str) -> Option<&'a Arc<HistoryEn
 
 fn refusal(service: &Service, number: u64, reason: &str) -> ControlError {
     let name = &service.spec.name;
-    let mut advice = "Deploy the files that you want with \"orchctl compose up\"".to_owned();
+    let mut advice = "Deploy the files that you want instead".to_owned();
     if service.trial.is_some() {
         advice += &format!(", or undo its last update with \"orchctl service rollback {name}\"");
     }

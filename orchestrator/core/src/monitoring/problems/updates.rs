@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use orch_project::hint;
+
 use super::{Kind, Problem};
 use crate::base::time::Timestamp;
 use crate::objects::{Service, Stack};
@@ -36,8 +38,8 @@ pub(super) fn of_restore(state: &State, stack: &Stack) -> Option<Problem> {
     let name = stack.name.as_str();
     (stack.is_held() && !state.is_being_restored(name)).then(|| {
         let detail = format!(
-            "its volumes may be from different times: repeat the restore, or run \"orchctl compose \
-             -p {name} restore --undo\""
+            "its volumes may be from different times: repeat the restore, or run \"{}\"",
+            hint::compose(name, "restore --undo")
         );
         Problem::new(Kind::RestoreFailed, name, detail)
             .in_stack(Some(name))

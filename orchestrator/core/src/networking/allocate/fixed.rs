@@ -83,8 +83,7 @@ fn lasting_conflict(
     network: &NetworkId,
     address: IpAddr,
 ) -> Option<String> {
-    const ADVICE: &str = "Choose another address, or remove and deploy both again, as with \
-                          \"orchctl compose down\" and \"up\"";
+    const ADVICE: &str = "Choose another address, or remove and deploy both again";
     for other in state
         .services_in(Some(network))
         .filter(|other| other.id != service.id)

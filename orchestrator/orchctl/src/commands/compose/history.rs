@@ -5,6 +5,7 @@ use std::process::Command;
 use anyhow::Result;
 use jiff::Timestamp;
 use orch_api_types::orch::{Deployment, Problem, RollbackAccepted, RollbackRequest};
+use orch_project::hint;
 use orch_project::history::{Change, Outcome};
 
 use super::stored::StoredProject;
@@ -93,8 +94,8 @@ pub(super) async fn way_back(client: &Client, before: &StoredProject) -> Option<
         return Some(advice);
     }
     Some(format!(
-        "{outages}To return to the last deployment that succeeded, run \
-         \"orchctl compose -p {project} rollback {number}\""
+        "{outages}To return to the last deployment that succeeded, run \"{}\"",
+        hint::compose(project, &format!("rollback {number}"))
     ))
 }
 

@@ -15,6 +15,7 @@ use super::plans::{self, Submission};
 use super::stored::StoredProject;
 use super::target::Target;
 use super::tool::{self, Tool};
+use crate::advice;
 use crate::args::{ComposeUp, ProjectFlags, Scale};
 use crate::model::{Service, Task};
 use crate::output;
@@ -78,7 +79,8 @@ pub async fn start(cluster: &Cluster, flags: &ProjectFlags, target: &Target) -> 
         let services = target.selection.with_dependencies(&project.record);
         ensure!(
             !services.is_empty(),
-            "the project has no services to start: run \"orchctl compose up\""
+            "the project has no services to start: run \"{}\"",
+            advice::compose("up")
         );
         warn_of_files(cluster, flags, target, &project, &services).await;
         Ok(Submission::new(

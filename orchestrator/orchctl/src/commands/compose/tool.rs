@@ -16,6 +16,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::deploy::env_files::Environments;
+use crate::advice;
 use crate::args::ProjectFlags;
 use crate::client::{Endpoint, environment};
 use crate::commands::fail_with;
@@ -53,14 +54,11 @@ fn find_program() -> Result<&'static [&'static str]> {
             None => {}
         }
     }
-    let mut advice = INSTALL.to_owned();
+    let mut remedy = INSTALL.to_owned();
     if environment("DOCKER_CONFIG").is_some() {
-        advice.push_str(". DOCKER_CONFIG is set, so Docker ignores the plugins in ~/.docker");
+        remedy.push_str(". DOCKER_CONFIG is set, so Docker ignores the plugins in ~/.docker");
     }
-    bail!(
-        "orchctl compose needs Docker Compose 2.18 or newer to read the project, but {found}: \
-         {advice}"
-    )
+    bail!("orchctl needs Docker Compose 2.18 or newer to read the project, but {found}: {remedy}")
 }
 
 fn command_of(program: &[&str]) -> Command {
@@ -161,7 +159,12 @@ impl Tool {
     fn json(&self, services: &[String], shows_warnings: bool) -> Result<Value> {
         let mut args = vec!["--format", "json", "--"];
         args.extend(services.iter().map(String::as_str));
-        serde_json::from_slice(&self.lenient_config(&args, shows_warnings)?).context(UNREADABLE)
+        let output = self.lenient_config(&args, shows_warnings)?;
+        let config: Value = serde_json::from_slice(&output).context(UNREADABLE)?;
+        if let Some(name) = config["name"].as_str() {
+            advice::remember_project(name);
+        }
+        Ok(config)
     }
 
     /// Its version.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use orch_common::labels::endpoint::PRIMARY;
 use orch_project::Names;
 use orch_project::branch::{BranchRequest, DataSource};
+use orch_project::hint;
 use orch_project::labels::{ANONYMOUS, DIRECTORY, SERVICE};
 use orch_project::record::{OwnedVolume, Record};
 
@@ -235,7 +236,7 @@ impl Surveyor<'_> {
     /// The notice about a volume that exists. A drill must not pass on the data of an earlier one.
     fn keep(&self, name: &str) -> Result<Option<String>, String> {
         let (record, project) = (&self.branch.record, &self.branch.name);
-        let removal = format!("\"orchctl compose -p {project} down --all\"");
+        let removal = format!("\"{}\"", hint::compose(project, "down --all"));
         if self.source.is_backup && self.request.is_drill {
             return Err(format!(
                 "volume {name} exists, so its backup would not be restored. To start again, \

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_project::data::{RestoreSource, SnapshotAddress};
+use orch_project::hint;
 use orch_project::labels::is_same_anonymous;
 use orch_project::record::OwnedVolume;
 
@@ -117,7 +118,12 @@ impl<'a> Choice<'a> {
     }
 
     fn take_set(&mut self, stack: &Stack, all: &[FoundSet<'a>], name: &str) -> Result<(), String> {
-        let found = find_set(all, name)?;
+        let found = find_set(all, name).map_err(|reason| {
+            format!(
+                "{reason}: see \"{}\"",
+                hint::compose(&stack.name, "backup ls")
+            )
+        })?;
         if !found.is_complete() {
             return Err(format!(
                 "backup {name} is incomplete: \"orchctl volume restore\" restores single volumes"
@@ -149,8 +155,9 @@ impl<'a> Choice<'a> {
         if namesakes.count() > 1 {
             self.notices.push(format!(
                 "several backups have the name {name}, and {} is the newest complete one: to take \
-                 another, give its ID from \"orchctl compose backup ls\"",
-                found.short_id()
+                 another, give its ID from \"{}\"",
+                found.short_id(),
+                hint::compose(&stack.name, "backup ls")
             ));
         }
         Ok(())

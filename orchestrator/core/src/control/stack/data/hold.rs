@@ -1,5 +1,6 @@
 //! Refuses all that would start a project, or change it, while its volumes are being replaced.
 
+use orch_project::hint;
 use orch_project::request::Operation;
 
 use crate::control::{Command, ControlError};
@@ -16,8 +17,8 @@ pub fn hold_reason(state: &State, stack: &str) -> Option<String> {
     state.stack_by_name(stack)?.is_held().then(|| {
         format!(
             "project {stack} stays stopped, because its restore has failed and its volumes may be \
-             from different times: repeat that command, or run \"orchctl compose -p {stack} \
-             restore --undo\""
+             from different times: repeat that command, or run \"{}\"",
+            hint::compose(stack, "restore --undo")
         )
     })
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use orch_project::hint;
+
 use crate::base::ids::NodeId;
 use crate::base::time::Timestamp;
 use crate::control::stack::current_stack;
@@ -55,7 +57,7 @@ impl<'a> FoundSet<'a> {
     }
 
     /// Fails if a restore may need one of its snapshots.
-    pub fn check_removal(&self, state: &State) -> Result<(), String> {
+    pub fn check_removal(&self, state: &State, project: &str) -> Result<(), String> {
         if state.is_rehearsal() {
             return Err("this cluster is a rehearsal, and its original needs it".to_owned());
         } else if state.plan_input(&self.set.id).is_some() {
@@ -76,7 +78,8 @@ impl<'a> FoundSet<'a> {
             if needed.any(|id| snapshot.id.starts_with(id)) {
                 return Err(format!(
                     "volume {name} would be recovered from it: make a newer backup first, with \
-                     \"orchctl compose backup\""
+                     \"{}\"",
+                    hint::compose(project, "backup")
                 ));
             }
         }
@@ -161,6 +164,6 @@ pub(super) fn find_set<'a, 'b>(
     };
     named.iter().rfind(counts).copied().ok_or_else(|| {
         let kind = if named.is_empty() { "" } else { "complete " };
-        format!("this cluster has no {kind}backup {text} of it: see \"orchctl compose backup ls\"")
+        format!("this cluster has no {kind}backup {text} of it")
     })
 }

@@ -133,7 +133,9 @@ fn retention_spares_a_named_backup_and_its_removal_spares_the_last_one() {
     shop.back_up("safe");
     let may_remove = |shop: &Shop| {
         let (contents, state) = (shop.contents(), &shop.world.bench.state);
-        sets(state, SHOP, &contents)[0].check_removal(state).is_ok()
+        sets(state, SHOP, &contents)[0]
+            .check_removal(state, SHOP)
+            .is_ok()
     };
     assert!(!may_remove(&shop));
     shop.back_up("");

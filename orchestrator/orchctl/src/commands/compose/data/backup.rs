@@ -5,6 +5,7 @@ use jiff::tz::TimeZone;
 use orch_api_types::orch::{PlanAccepted, StackBackup, StackBackupRequest, StackBackups};
 
 use super::tracking::await_tracking;
+use crate::advice;
 use crate::args::{BackupsCommand, ComposeBackup};
 use crate::client::{Client, segment};
 use crate::commands::compose::plans;
@@ -99,7 +100,8 @@ async fn remove(
     });
     ensure!(
         !backups.is_empty(),
-        "this cluster has made no backup {text} of the project: see \"orchctl compose backup ls\""
+        "this cluster has made no backup {text} of the project: see \"{}\"",
+        advice::compose("backup ls")
     );
     print(&backups, None, false)?;
     ensure!(

@@ -14,6 +14,7 @@ use orch_project::request::{Operation, Removal};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
+use crate::advice;
 use crate::args::ComposeRun;
 use crate::client::{Client, Files, segment};
 use crate::commands::compose::deploy::prepare::Prepared;
@@ -180,9 +181,10 @@ impl CopyBack {
                 ),
                 _ => format!(
                     "What was not copied back is in the volume {volume}. To fetch and remove \
-                     it:\n  orchctl compose run --rm -T --no-deps -v {volume}:/from \
+                     it:\n  {} -v {volume}:/from \
                      --entrypoint tar {service} -cf - -C /from . >{volume}.tar && \
-                     orchctl volume rm {volume}"
+                     orchctl volume rm {volume}",
+                    advice::compose("run --rm -T --no-deps")
                 ),
             });
         }

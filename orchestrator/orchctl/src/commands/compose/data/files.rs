@@ -12,6 +12,7 @@ use orch_content::pack::Tree;
 use orch_content::{Blob, Digest};
 
 use super::inventory::{self, is_placeholder};
+use crate::advice;
 use crate::client::Client;
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::image;
@@ -113,9 +114,10 @@ impl Deployed {
         };
         Some(format!(
             "{path} has diverged: tasks have written to separate copies on the nodes {}. To merge them, fetch \
-             each replica's files with \"orchctl compose cp --index N SERVICE:TARGET/. {path}\", run \
+             each replica's files with \"{}\", run \
              \"orchctl volume adopt {volume} --node {first}\", and add --sync {path} to this command",
-            nodes.join(", ")
+            nodes.join(", "),
+            advice::compose(&format!("cp --index N SERVICE:TARGET/. {path}"))
         ))
     }
 }

@@ -15,6 +15,7 @@ use orch_api_types::{ContainerSpec, Job, Labels, Mode, Mount, ServiceSpec, TaskS
 use orch_common::labels::container::{ATTACHED, NO_NETWORK};
 use orch_common::labels::placement::GROUP;
 use orch_project::graph::Graph;
+use orch_project::hint;
 use orch_project::labels::KEPT;
 use orch_project::request::{Operation, Removal};
 use serde_json::{Value, json};
@@ -69,7 +70,7 @@ pub async fn check(cluster: &Cluster, project: &Project) -> Result<()> {
     let services = cluster.services(&project.name).await?;
     if let Some((job, _)) = services.iter().find(|(_, job)| job.spec.name == name) {
         // Unlike `service rm`, this waits until the container has released the volume.
-        steps.push(format!("orchctl compose -p {} down {job}", project.name));
+        steps.push(hint::compose(&project.name, &format!("down {job}")));
     }
     let copies = deployed::volumes(cluster, project).await?.volumes;
     if copies.iter().any(|copy| copy.name == volume) {

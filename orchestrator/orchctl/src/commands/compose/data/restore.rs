@@ -7,6 +7,7 @@ use jiff::{Timestamp, ZonedDateTime};
 use orch_api_types::orch::{
     self, PlanAccepted, PlanStatus, StackRestorePreview, StackRestoreRequest,
 };
+use orch_project::hint;
 use orch_project::plan::{Action, StepState};
 
 use super::backup::read_tracked;
@@ -44,12 +45,12 @@ pub async fn run(client: &Client, project: &str, args: &ComposeRestore) -> Resul
         format!("Undid the restore of {project}")
     } else {
         format!(
-            "Restored {project}. The replaced data is kept. To undo this, run \"orchctl compose \
-             -p {project} restore --undo\""
+            "Restored {project}. The replaced data is kept. To undo this, run \"{}\"",
+            hint::compose(project, "restore --undo")
         )
     };
     let Err(error) = plans::watch_accepted(client, plan.clone()).await else {
-        return Ok(output::line(&success)?);
+        return Ok(output::report(&format!("{success}\n"))?);
     };
     match aftermath(client, project, &plan, &success).await {
         Some(text) if error.is::<Interrupted>() => {
@@ -96,7 +97,8 @@ async fn aftermath(client: &Client, project: &str, plan: &str, success: &str) ->
     } else if steps.any(|step| step.action == Action::Install && step.state == StepState::Done) {
         Some(format!(
             "{success}\nNot all services are running: see \"orchctl why {project}\", and start \
-             them with \"orchctl compose -p {project} start\""
+             them with \"{}\"",
+            hint::compose(project, "start")
         ))
     } else {
         Some(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 
+use crate::advice;
 use crate::args::{ComposeBuild, ComposePull, ProjectFlags};
 use crate::commands::compose::Cluster;
 use crate::commands::compose::images::{self, Build, Images, Pulled, Wishes};
@@ -66,11 +67,14 @@ pub async fn pull(cluster: &Cluster, flags: &ProjectFlags, args: &ComposePull) -
         };
         if let Err(error) = result {
             let image = &service.image;
-            let advice = match service.is_built {
-                true => format!(". To build it instead, run \"orchctl compose build {name}\""),
+            let remedy = match service.is_built {
+                true => format!(
+                    ". To build it instead, run \"{} {name}\"",
+                    advice::compose("build")
+                ),
                 false => String::new(),
             };
-            failures.push(format!("service {name}: image {image}: {error:#}{advice}"));
+            failures.push(format!("service {name}: image {image}: {error:#}{remedy}"));
         }
     }
     images

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use orch_api_types::orch::NodeVolume;
 
+use crate::advice;
 use crate::args::ProjectFlags;
 use crate::commands::compose::data::files::{self, Files};
 use crate::commands::compose::stored::StoredProject;
@@ -85,8 +86,8 @@ fn left_out(path: &str) -> String {
          x-orch: {{files: [{item}]}}  # local changes always arrive, and overwrite what tasks \
          wrote\n  \
          x-orch: {{data: [{item}]}}   # the local files are only the initial content\n\
-         To copy them just once, run \"orchctl compose up -d --sync {word}\", which lists them \
-         first"
+         To copy them just once, run \"{}\", which lists them first",
+        advice::compose(&format!("up -d --sync {word}"))
     )
 }
 
@@ -112,8 +113,9 @@ pub async fn warn_of_unsent(
         let mut current = deployed.shipments(&volume);
         if !next.is_data && current.all(|current| !current.version.has_same_files(next.version)) {
             output::warn_once(&format!(
-                "the local changes of {} are not deployed: run \"orchctl compose up -d\"",
-                shown(key)
+                "the local changes of {} are not deployed: run \"{}\"",
+                shown(key),
+                advice::compose("up -d")
             ));
         }
     }

@@ -18,6 +18,7 @@ use orch_content::image::Platform;
 
 use super::Cluster;
 use super::tool::Tool;
+use crate::advice;
 use crate::args::Pull;
 use crate::client::{Client, credentials};
 use crate::commands::image::{self, Engine, Image, NodePlatforms};
@@ -180,10 +181,11 @@ impl<'a> Images<'a> {
         Ok(outdated.map(|local| {
             format!(
                 "service {name}: the local image {} ({}) is older than the deployed one. To deploy \
-                 this checkout, also as a revert, add --build, or run \"orchctl compose build \
-                 {name}\" first. To keep the deployed image, add --no-build",
+                 this checkout, also as a revert, add --build, or run \"{} {name}\" first. To \
+                 keep the deployed image, add --no-build",
                 service.image,
-                short_id(&local.id)
+                short_id(&local.id),
+                advice::compose("build")
             )
         }))
     }

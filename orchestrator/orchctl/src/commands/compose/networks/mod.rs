@@ -10,6 +10,7 @@ use orch_common::labels::policy::ONLY;
 use orch_project::Names;
 
 use super::deploy::prepare::Purpose;
+use crate::advice;
 use crate::client::{self, Client, segment};
 use crate::commands::stack::resources::create_network;
 use crate::commands::warn;
@@ -272,7 +273,8 @@ impl Pair<'_> {
         };
         format!(
             "give it \"name: {name}-2\"{subnet}, so that \"up\" moves the services to a new \
-             network, or run \"orchctl compose down\" first"
+             network, or run \"{}\" first",
+            advice::compose("down")
         )
     }
 }

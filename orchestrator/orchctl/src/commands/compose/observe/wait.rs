@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
 
+use crate::advice;
 use crate::args::{ComposeDown, ComposeWait, ProjectFlags, StopTimeout};
 use crate::commands::compose::Cluster;
 use crate::commands::compose::removal::down;
@@ -34,8 +35,9 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeWait) ->
     let mut awaited = Vec::from_iter(awaited.into_iter().map(|task| task.id.clone()));
     ensure!(
         !awaited.is_empty(),
-        "no task of {} to wait for: run \"orchctl compose up -d\"",
-        args.services.join(", ")
+        "no task of {} to wait for: run \"{}\"",
+        args.services.join(", "),
+        advice::compose("up -d")
     );
     let mut code = 0;
     loop {
