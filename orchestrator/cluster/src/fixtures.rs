@@ -38,6 +38,7 @@ pub fn service(bits: u128, name: &str) -> Service {
         balance: None,
         trial: None,
         deployer: None,
+        is_stopped: false,
     }
 }
 

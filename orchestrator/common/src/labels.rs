@@ -1,8 +1,5 @@
 //! The keys of orchd's labels. The guide describes them in service-options.md.
 
-/// The replicas that a service had before `compose stop`.
-pub const STOPPED_REPLICAS: &str = "orchctl.compose.stopped-replicas";
-
 /// Labels of the swarm.
 pub mod cluster {
     /// How long to wait before the tasks of an unreachable host are replaced.

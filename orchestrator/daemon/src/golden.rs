@@ -67,10 +67,24 @@ fn is_migrated(place: &str, old: &Value, object: &Value) -> bool {
     if place.contains(r#"/"operations"/"#) && place.ends_with(r#"/"cluster""#) {
         return object["cluster"].is_nil() && object["writer"]["cluster"] == *old;
     }
+    if old["labels"]["orchctl.compose.stopped-replicas"].is_str() && old["mode"].is_map() {
+        return has_replicas_of_label(old, object);
+    }
     if place.ends_with(r#"/"takeover""#) {
         return object["takes_over"] == true.into() && object["replaces"]["reason"] == *old;
     }
     place == r#"/"state"/"cluster"/"level""# && object["level"] == 6.into()
+}
+
+/// Whether `object` has a stopped `spec` with the replicas from its label.
+fn has_replicas_of_label(spec: &Value, object: &Value) -> bool {
+    let count = spec["labels"]["orchctl.compose.stopped-replicas"].as_str();
+    let fields = object.as_map().unwrap().iter();
+    fields.map(|(_, new)| new).any(|new| {
+        new["mode"]["Replicated"]["replicas"].as_u64() == count.unwrap().parse().ok()
+            && new["name"] == spec["name"]
+            && new["task"]["container"]["image"] == spec["task"]["container"]["image"]
+    })
 }
 
 fn backup(release: &str) -> Backup {
@@ -149,6 +163,9 @@ fn backup_of_the_sixth_release_has_projects_in_each_state() {
     let stopped = |name| Vec::from_iter(record(name).services.values().map(|of| of.is_stopped));
     assert_eq!(stopped("notes"), [false, false]);
     assert_eq!(stopped("notes-stopped"), [true, true]);
+    for service in state.stack_services("notes-stopped") {
+        assert!(service.is_stopped && service.spec.replicas() == Some(1));
+    }
     let sleep = state.sleep_group(&"notes-asleep".to_owned()).unwrap();
     assert_eq!(sleep.phase, SleepPhase::Asleep);
     let branch = record("notes-branch").branch.as_ref().unwrap();

@@ -66,7 +66,6 @@ fn for_compose(verb: &str, command: &str, flag: &str) -> Option<String> {
         (_, "up", "--attach" | "--no-attach" | "--timestamps" | "--no-log-prefix") => {
             "up -d, then logs -f"
         }
-        (_, "restart", "-t" | "--timeout") => "stop -t SECONDS, then start",
         (_, "build" | "up", "--platform") => {
             "\"platform: OS/ARCH\" in the Compose file. The default is the nodes' platform"
         }

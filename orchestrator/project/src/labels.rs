@@ -2,10 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use orch_common::labels::STOPPED_REPLICAS;
-
-use crate::Labels;
-
 /// Label of everything that belongs to a stack.
 pub const NAMESPACE: &str = "com.docker.stack.namespace";
 /// The label that Docker Compose gives a project's objects.
@@ -48,51 +44,6 @@ pub const HOME_SUFFIX: &str = "_home";
 pub const HOME: &str = "orch.compose.node";
 /// Prefix of further labels of that config: an adopted volume's name, with its service as value.
 pub const ADOPTED: &str = "orchctl.compose.adopted.";
-/// The constraint of a stopped global service. No node meets it.
-const NO_NODE: &str = "node.id==stopped-by-compose";
-
-/// Whether a spec with these labels and constraints is stopped.
-pub fn is_stopped(labels: &Labels, constraints: &[String]) -> bool {
-    labels.contains_key(STOPPED_REPLICAS)
-        || constraints.iter().any(|constraint| constraint == NO_NODE)
-}
-
-/// The parts of a spec that say whether it is stopped.
-#[derive(Debug)]
-pub struct StopSwitch<'a> {
-    /// The service's labels.
-    pub labels: &'a mut Labels,
-    /// Its placement constraints.
-    pub constraints: &'a mut Vec<String>,
-    /// The number of tasks that it runs at a time; `None` if it is global.
-    pub task_count: Option<&'a mut u64>,
-}
-
-impl StopSwitch<'_> {
-    /// Leaves the service without tasks, and remembers their number.
-    pub fn stop(self) {
-        match self.task_count {
-            // `service scale` can give a stopped service replicas again.
-            Some(0) if self.labels.contains_key(STOPPED_REPLICAS) => {}
-            Some(count) => {
-                self.labels
-                    .insert(STOPPED_REPLICAS.to_owned(), count.to_string());
-                *count = 0;
-            }
-            None if is_stopped(self.labels, self.constraints) => {}
-            None => self.constraints.push(NO_NODE.to_owned()),
-        }
-    }
-
-    /// Undoes [`Self::stop`].
-    pub fn start(self) {
-        let remembered = self.labels.remove(STOPPED_REPLICAS);
-        if let (Some(count @ 0), Some(remembered)) = (self.task_count, remembered) {
-            *count = remembered.parse().unwrap_or(1);
-        }
-        self.constraints.retain(|constraint| constraint != NO_NODE);
-    }
-}
 
 /// The volumes by slot that a mount has taken over from Docker Compose. Its source has the form
 /// `{{if eq .Task.Slot "1"}}NAME{{else}}...{{end}}`, which a deployer's source cannot have.

@@ -17,8 +17,20 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// The least time that a starting replica gets.
     pub timeout_seconds: u64,
+    /// What the tasks that it stops get instead of their own grace period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Grace>,
     /// Why its remaining steps were canceled from outside.
     pub interruption: Option<Interruption>,
+}
+
+/// The time that a command gives tasks to exit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Grace {
+    /// This many seconds between the stop signal and SIGKILL.
+    Seconds(u32),
+    /// None: they get SIGKILL, without their hooks and their stop signal.
+    Kill,
 }
 
 /// Why a plan was cut short.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::Names;
 use crate::graph::{Dependencies, Graph};
-use crate::plan::{Action, Kind, Plan, Step, StepState};
+use crate::plan::{Action, Grace, Kind, Plan, Step, StepState};
 use crate::readiness::Goal;
 use crate::record::{MemberKind, Record};
 use crate::request::{Deployment, Operation, Removal, Request, Verb};
@@ -21,6 +21,7 @@ const MAX_EDGES: usize = 10 * MAX_ENTRIES;
 pub fn plan(record: &Record, request: &Request) -> Result<Plan, String> {
     check_size(record, request)?;
     let mut planner = Planner::new(record, &request.dependencies);
+    planner.plan.grace = request.stop_timeout_seconds.map(Grace::Seconds);
     planner.plan.verb = match &request.operation {
         Operation::Deploy(deployment) => {
             planner.deploy(deployment, &request.dependencies);
@@ -36,6 +37,7 @@ pub fn plan(record: &Record, request: &Request) -> Result<Plan, String> {
         }
         Operation::Kill(services) => {
             planner.graph = Graph::default();
+            planner.plan.grace = Some(Grace::Kill);
             planner.stop(services, false);
             Verb::Stop
         }

@@ -17,6 +17,9 @@ pub struct Request {
     /// The dependencies in the command's Compose files; empty if it has none.
     #[serde(default)]
     pub dependencies: Graph,
+    /// `--timeout`: the grace period of the tasks that it stops, instead of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_timeout_seconds: Option<u32>,
 }
 
 /// What to do with which services.
@@ -29,7 +32,7 @@ pub enum Operation {
     Start(Names),
     /// Stops services.
     Stop(Names),
-    /// Stops services all at once, whatever their dependencies.
+    /// Kills the tasks of services all at once, and leaves the services stopped.
     Kill(Names),
     /// Stops and removes services, and then removes other objects.
     Remove(Removal),

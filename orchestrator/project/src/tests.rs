@@ -38,6 +38,7 @@ fn planned(edges: &str, operation: Operation) -> Plan {
         &Request {
             operation,
             dependencies,
+            stop_timeout_seconds: None,
         },
     )
     .unwrap()
@@ -113,6 +114,7 @@ fn services_with_unknown_dependencies_stop_in_the_reverse_order_of_their_creatio
     let request = Request {
         operation: Operation::Stop(names("abc")),
         dependencies: Graph::default(),
+        stop_timeout_seconds: None,
     };
     assert_eq!(rounds(&mut plan(&record, &request).unwrap(), ""), "a c b");
 }
@@ -125,6 +127,7 @@ fn request_above_the_limit_is_refused() {
     let request = Request {
         operation: Operation::Stop(services),
         dependencies: Graph::default(),
+        stop_timeout_seconds: None,
     };
     assert!(
         plan(&Record::default(), &request)

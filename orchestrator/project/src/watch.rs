@@ -138,6 +138,16 @@ impl Watch {
         if goal == Goal::Ready {
             readiness = self.follow_first_start(&service, readiness, now);
         }
+        if let Readiness::Ready(summary) = &readiness
+            && goal == Goal::Started
+            && service.has_surplus()
+        {
+            readiness = Readiness::Waiting(Wait {
+                kind: WaitKind::InProgress,
+                reached: self.reached,
+                message: format!("{summary} (stopping the other replicas)"),
+            });
+        }
         let Readiness::Waiting(wait) = &readiness else {
             return readiness;
         };

@@ -184,6 +184,7 @@ fn service(number: u32, constraint: Option<&str>) -> Service {
         balance: None,
         trial: None,
         deployer: None,
+        is_stopped: false,
     }
 }
 

@@ -74,8 +74,28 @@ fn cluster_and_answers(release: &str) -> (Store, Value) {
     let golden = |name| std::fs::read(tests.join("golden").join(release).join(name)).unwrap();
     let key = String::from_utf8(golden("swarm.key")).unwrap();
     let backup = Backup::open(&golden("swarm.backup"), &key.trim().parse().unwrap()).unwrap();
-    let answers = serde_json::from_slice(&golden("answers.json")).unwrap();
+    let mut answers: Value = serde_json::from_slice(&golden("answers.json")).unwrap();
+    let services = answers["/services"].as_array_mut().unwrap();
+    services.iter_mut().for_each(show_stop_as_field);
     (backup.state, answers)
+}
+
+/// Up to 0.6.0, a stopped service had no replicas, and a label with their number.
+fn show_stop_as_field(service: &mut Value) {
+    for name in ["Spec", "PreviousSpec"] {
+        let labels = service
+            .get_mut(name)
+            .and_then(|it| it["Labels"].as_object_mut());
+        let Some(count) = labels.and_then(|it| it.remove("orchctl.compose.stopped-replicas"))
+        else {
+            continue;
+        };
+        let count: u64 = count.as_str().unwrap().parse().unwrap();
+        service[name]["Mode"]["Replicated"]["Replicas"] = count.into();
+        if name == "Spec" {
+            service["Stopped"] = true.into();
+        }
+    }
 }
 
 /// The answers of this build about a cluster.

@@ -10,6 +10,7 @@ use super::membership::upgrade;
 use super::networking::floating;
 use super::networking::{ban, http, policy};
 use super::services::sleep;
+use super::services::stopped;
 use super::stack::{self, StackCommand};
 use super::volumes::volume_lifecycle;
 use super::{AddressCommand, TokenCommand, VolumeCommand, token};
@@ -157,7 +158,11 @@ pub fn run(
     }
     stack::data::check_command(tx, &command)?;
     let before = State::clone(tx);
+    let resumed = stopped::resumed_by(tx, &command);
     let created = run_unrecorded(tx, command, managers)?;
+    if let Some(id) = resumed {
+        stopped::resume(tx, &id);
+    }
     fixed::check_conflicts(&before, tx)?;
     stack::follow_command(tx, &before);
     Ok(created)

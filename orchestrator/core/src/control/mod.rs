@@ -66,6 +66,7 @@ pub use services::service::{
     start_service, update_service,
 };
 pub(crate) use services::sleep::begin_phase;
+pub use services::stopped::stays_stopped;
 pub use services::task::report_tasks;
 pub use token::{Expiry, TokenCommand, TokenUpdate, find_token, is_use_due};
 pub use volumes::volume::{accept_volumes, revert_volumes};

@@ -84,7 +84,7 @@ impl<'a> Health<'a> {
         let done = count(complete()) - exited;
         let given_up = count(ended().filter(|task| has_failed(task)));
         let is_asleep = state.sleep_phase(service).is_stopped();
-        let is_stopped = state.is_stopped_for_rehearsal(&service.id);
+        let is_stopped = service.is_stopped || state.is_stopped_for_rehearsal(&service.id);
         let wanted = match service.spec.mode {
             _ if service.runs_once() => count(live()),
             _ if is_asleep || is_stopped => 0,

@@ -216,7 +216,7 @@ impl Index {
             ports.map(|port| (*port, service.id.clone()))
         });
         follow(&mut self.cron_add_ons, change, |service| {
-            is_add_on(&service.spec).then(|| service.id.clone())
+            (is_add_on(&service.spec) && !service.is_stopped).then(|| service.id.clone())
         });
         follow(&mut self.rebalancing, change, |service| {
             let balance = service.balance.as_ref().filter(|of| of.is_active());

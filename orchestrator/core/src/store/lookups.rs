@@ -157,9 +157,7 @@ impl State {
 
     /// Whether a service has no tasks until its group wakes. Jobs end by themselves.
     pub fn is_asleep(&self, service: &Service) -> bool {
-        self.sleep_phase(service).is_stopped()
-            && !service.runs_once()
-            && service.spec.replicas() != Some(0)
+        self.sleep_phase(service).is_stopped() && !service.runs_once() && !service.is_off()
     }
 
     /// Why a sleeping service could not wake the last time that it was asked to.

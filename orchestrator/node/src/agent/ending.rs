@@ -41,7 +41,7 @@ impl Ending {
         else {
             return None;
         };
-        let grace = task.and_then(|task| task.spec.container.stop_grace_period);
+        let grace = task.and_then(Task::grace_period);
         let until = now.checked_add(grace.unwrap_or(DEFAULT_GRACE) + CLEANING_UP)?;
         Some(Self { pid, until })
     }

@@ -90,11 +90,15 @@ impl Executor {
             (Action::Prepare, Some(task), _) => self.prepare(task, assignment).await,
             (Action::Start, Some(task), Some(id)) => self.start(task, id, assignment).await,
             (Action::Stop, task, Some(id)) => {
-                let grace = task.and_then(|task| task.spec.container.stop_grace_period);
                 if let Some(task) = task {
                     self.volumes.hold_now(&task.local_volumes()).await;
                 }
-                self.engine.stop_container(id, grace).await?;
+                if task.is_some_and(Task::is_killed) {
+                    self.engine.kill_container(id).await?;
+                } else {
+                    let grace = task.and_then(Task::grace_period);
+                    self.engine.stop_container(id, grace).await?;
+                }
                 if let Some(task) = task {
                     self.volumes.report_first_writes(task).await;
                 }

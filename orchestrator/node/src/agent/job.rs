@@ -77,6 +77,20 @@ impl Job {
         }
     }
 
+    /// Takes a new version of the task. Returns whether that has interrupted a stop, because a
+    /// later command has brought another timeout.
+    pub fn assign(&mut self, task: &Task) -> bool {
+        let known = self.task.replace(task.clone());
+        if let Work::Acting(Action::Stop, worker) = &self.work
+            && known.is_some_and(|known| known.grace != task.grace)
+        {
+            worker.abort();
+            self.work = Work::Looking;
+            return true;
+        }
+        false
+    }
+
     pub fn next_step(&mut self, id: &TaskId, sidecars: &Sidecars) -> Step {
         if let (Some(task), Some(container)) = (&self.task, &self.container)
             && std::mem::take(&mut self.is_first_sight)

@@ -11,7 +11,6 @@ use std::time::Duration;
 use orch_core::base::ids::TaskId;
 use orch_core::cluster::dispatch::{Assignment, TaskReport};
 use orch_core::objects::Problem;
-use orch_core::objects::Task;
 use orch_core::objects::options::primary::PrimaryAnswer;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
 use orch_core::tasks::agent::sidecars::{Peer, Sidecars};
@@ -216,7 +215,9 @@ impl Tasks {
                 self.outbox.insert(task.id.clone(), own.clone());
             }
             job.status = agent::furthest(own, &task.status);
-            job.task = Some(Task::clone(task));
+            if job.assign(task) {
+                self.looks.insert(task.id.clone());
+            }
         }
         // Tasks that this orchd cannot read continue if they run.
         for id in assignment.unreadable.keys() {

@@ -428,7 +428,7 @@ fn nanoseconds(time: Duration) -> i64 {
 }
 
 /// Whole seconds, rounded up: a grace period is never cut short.
-fn grace_seconds(grace: Duration) -> i64 {
+pub(super) fn grace_seconds(grace: Duration) -> i64 {
     saturated(
         grace
             .as_secs()

@@ -15,6 +15,7 @@ use bollard::query_parameters::{
 use futures_util::StreamExt as _;
 use nix::sys::signal::Signal;
 
+use super::container::grace_seconds;
 use super::error::found;
 use super::{CALL_TIMEOUT, Engine, EngineError};
 
@@ -29,9 +30,8 @@ const NAMED_SIGNAL: u16 = 42;
 const NO_SIGNAL: &str = "SIGCONT";
 
 impl Engine {
-    /// Stops a container: its stop signal, then SIGKILL after the grace period that it was created
-    /// with. `grace` must be the same period (`None`: the engine's), because it sets the call's
-    /// time limit. A container that does not run or does not exist is fine.
+    /// Stops a container: its stop signal, then SIGKILL after `grace`, or else after the period
+    /// that it was created with. A container that does not run or does not exist is fine.
     pub async fn stop_container(
         &self,
         id: &str,
@@ -62,12 +62,26 @@ impl Engine {
                 let options = StopContainerOptionsBuilder::new().signal(NO_SIGNAL).build();
                 docker.stop_container(id, Some(options)).await.map(drop)
             }
-            (None, _) => docker
-                .stop_container(id, None::<StopContainerOptions>)
-                .await
-                .map(drop),
+            (None, _) => {
+                let seconds = |grace| i32::try_from(grace_seconds(grace)).unwrap_or(i32::MAX);
+                let options = StopContainerOptions {
+                    t: grace.map(seconds),
+                    signal: None,
+                };
+                docker.stop_container(id, Some(options)).await.map(drop)
+            }
         };
         found(stopped.map_err(self.error())).map(drop)
+    }
+
+    /// Sends SIGKILL. A container that does not run or does not exist is fine.
+    pub async fn kill_container(&self, id: &str) -> Result<(), EngineError> {
+        let docker = self.docker(CALL_TIMEOUT)?;
+        let killed = docker.kill_container(id, None::<KillContainerOptions>);
+        match killed.await.map_err(self.error()) {
+            Err(EngineError::Conflict(_)) => Ok(()),
+            result => found(result).map(drop),
+        }
     }
 
     /// How long ago a container got its stop signal, if it is still in its grace period and has not
@@ -199,6 +213,7 @@ mod tests {
                 _ => {
                     let query = uri
                         .query()
+                        .filter(|query| !query.is_empty())
                         .map_or(String::new(), |query| format!("?{query}"));
                     recorded.lock().unwrap().push(format!("{call}{query}"));
                     Json(json!({ "StatusCode": 0 }))
@@ -218,7 +233,7 @@ mod tests {
     #[tokio::test]
     async fn second_stop_in_the_grace_period_sends_no_second_signal_but_kills_at_its_end() {
         let grace = Some(GRACE);
-        assert_eq!(calls(grace, GRACE * 2, true).await, ["stop"]);
+        assert_eq!(calls(grace, GRACE * 2, true).await, ["stop?t=20"]);
         assert_eq!(calls(grace, GRACE / 2, true).await, ["wait"]);
         let nearly = GRACE - Duration::from_millis(100);
         assert_eq!(calls(grace, nearly, false).await, ["kill"]);

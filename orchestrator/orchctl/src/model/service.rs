@@ -18,6 +18,8 @@ pub struct Service {
     pub update_status: Option<UpdateStatus>,
     pub service_status: Option<ServiceStatus>,
     pub job_status: Option<JobStatus>,
+    /// Whether a Compose command has stopped it. Only orchd has this field.
+    pub stopped: bool,
 }
 
 impl Service {

@@ -6,7 +6,6 @@ use anyhow::Result;
 use orch_api_types::ServiceSpec;
 use orch_common::labels::endpoint::DRAIN;
 use orch_project::Names;
-use orch_project::labels::is_stopped;
 use orch_project::readiness::{
     Desired, Mode, ServiceView, State, TaskView, Update, UpdateState, health_check_time,
 };
@@ -83,7 +82,7 @@ pub fn service_view(
         name: spec.name.clone(),
         mode,
         is_scheduled: schedule::is_asked(&spec.labels),
-        is_stopped: is_stopped(&spec.labels, &spec.task_template.placement.constraints),
+        is_stopped: service.stopped,
         update: service.update_status.as_ref().map(update),
         start_time: start_time(spec),
         tasks: tasks.collect(),

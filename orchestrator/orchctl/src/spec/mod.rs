@@ -12,13 +12,11 @@ pub mod node;
 pub mod proxy;
 mod resolved;
 pub mod schedule;
-mod stopped;
 pub mod swarm;
 mod update;
 
 pub use create::{create, with_tag};
 pub use resolved::Resolved;
-pub use stopped::stop_switch;
 pub use update::{scale, update, without_digest};
 
 use orch_api_types::Labels;

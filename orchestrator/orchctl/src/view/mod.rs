@@ -42,7 +42,7 @@ pub use node_pretty::node_pretty;
 pub use notify::{RECEIVERS, receiver_rows};
 pub use plan::{planned_changes, problems, reasons, stack_reasons};
 pub use processes::processes;
-pub use project::{PROJECTS, REPLICAS, Replica, is_created, replica_name, task_error};
+pub use project::{PROJECTS, REPLICAS, Replica, replica_name, task_error};
 pub use project_data::{
     PROJECT_BACKUPS, RESTORED_VOLUMES, project_backup_row, restored_volume_row,
 };

@@ -122,6 +122,7 @@ fn wanted(service: &ServiceView, counted: u64, goal: Goal) -> u64 {
         (Goal::Exited, _) | (Goal::Resumed, Mode::Global | Mode::GlobalJob | Mode::Job { .. }) => {
             counted
         }
+        _ if service.is_stopped => 0,
         (_, Mode::Replicated(replicas)) => replicas,
         (Goal::Completed | Goal::Converged, Mode::Job { total, .. }) => total,
         (_, Mode::Job { concurrent, total }) => concurrent.min(total),

@@ -213,17 +213,24 @@ impl ServiceView {
         }
     }
 
-    /// Whether `stop` changes its spec. A job that has ended keeps its result and its log, and a
+    /// Whether `stop` changes it. A job that has ended keeps its result and its log, and a
     /// change of a scheduled one would only reach its later runs.
     pub fn needs_stop(&self) -> bool {
-        !self.is_scheduled && (!self.is_job() || self.tasks.iter().any(TaskView::is_live))
+        !self.is_scheduled
+            && !self.is_stopped
+            && (!self.is_job() || self.tasks.iter().any(TaskView::is_live))
     }
 
-    /// Whether `start` acts on it. A job runs again only if it was stopped, or has failed.
+    /// Whether `start` acts on it. A job runs again unless it is still at work, or has a schedule.
     pub fn needs_start(&self) -> bool {
-        let has_failed =
-            self.completed == 0 && self.tasks.iter().all(|task| task.state > State::Complete);
-        !self.is_job() || self.is_stopped || (has_failed && !self.is_scheduled)
+        let has_ended = self.tasks.iter().all(TaskView::has_ended);
+        !self.is_job() || self.is_stopped || (has_ended && !self.is_scheduled)
+    }
+
+    /// Whether more replicas have a process than it wants, as just after it was scaled down.
+    pub fn has_surplus(&self) -> bool {
+        let live = self.replicas(TaskView::is_live).len() as u64;
+        matches!(self.mode, Mode::Replicated(wanted) if live > wanted) && !self.is_scheduled
     }
 
     /// Whether the cluster gave up on a replica just after a command had started the ended ones.

@@ -75,6 +75,9 @@ pub fn render(service: &Service) -> Value {
     if let Some(digest) = &service.spec.task.container.image_digest {
         out["ImageDigest"] = json!(digest);
     }
+    if service.is_stopped {
+        out["Stopped"] = json!(true);
+    }
     if let Some(previous) = &service.previous_spec {
         out["PreviousSpec"] = render_spec(previous);
     }

@@ -140,11 +140,18 @@ pub async fn update(
             // Otherwise the update would replace the spec that a rollback returns to.
             if params.flag("ifChanged")
                 && !found.runs_once()
+                && !found.is_stopped
                 && control::is_unchanged(&state, &found, &spec)
             {
                 caller.change().is_without_effect = true;
                 return Ok(Json(
                     json!({ "Warnings": nonempty(warnings), "Unchanged": true }),
+                ));
+            }
+            if control::stays_stopped(&found, &spec) {
+                warnings.push(format!(
+                    "service {} stays stopped, because this update concerns none of its tasks",
+                    spec.name
                 ));
             }
             if control::promotes_canary(&state, &found, &spec) {
@@ -357,7 +364,7 @@ fn status(state: &Store, service: &Service) -> Value {
     let unfinished: BTreeSet<_> = unfinished.map(|task| task.slot()).collect();
     let is_asleep = state.is_asleep(service);
     let desired = match service.spec.mode {
-        _ if is_asleep => 0,
+        _ if is_asleep || service.is_stopped => 0,
         ServiceMode::Replicated { .. } if service.runs_once() => unfinished.len() as u64,
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,

@@ -34,6 +34,11 @@ pub(crate) fn check(state: &State, command: &Command) -> Result<(), ControlError
     if changes_spec(state, command) {
         return check_new_spec(state);
     }
+    if let Command::Stack(StackCommand::Submit(submission)) = command
+        && submission.request.stop_timeout_seconds.is_some()
+    {
+        return refuse("takes no --timeout, which older nodes would ignore", &older);
+    }
     Ok(())
 }
 

@@ -119,7 +119,7 @@ pub fn is_being_left(state: &State, id: &NetworkId) -> Option<Duration> {
         return None;
     }
     let grace = |task: &Task| {
-        let own = task.spec.container.stop_grace_period;
+        let own = task.grace_period();
         let hooks = task.spec.container.options().hooks.stop_time();
         own.unwrap_or(LONGEST_DEFAULT_GRACE).saturating_add(hooks)
     };

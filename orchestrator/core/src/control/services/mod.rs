@@ -11,5 +11,6 @@ pub(super) mod preflight;
 pub(super) mod service;
 pub(super) mod sidecars;
 pub(super) mod sleep;
+pub(super) mod stopped;
 pub(super) mod task;
 pub(super) mod trial;

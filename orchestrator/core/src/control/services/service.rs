@@ -82,6 +82,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
         balance: None,
         trial: None,
         deployer: None,
+        is_stopped: false,
     });
     if estimate.is_some() {
         tx.update_stats(&id, |stats| stats.estimated_memory = estimate);
@@ -176,8 +177,9 @@ pub fn promotes_canary(state: &State, service: &Service, spec: &ServiceSpec) -> 
 }
 
 /// Gives a new task to each replica that has ended and is not restarted, and starts the tasks that
-/// wait for their client to attach. A paused update continues, and a rehearsal's stop ends.
+/// wait for their client to attach. A paused update continues, and any stop ends.
 pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
+    super::stopped::resume(tx, id);
     let mut service = get(tx, id)?;
     check_rehearsal(tx, &service.spec)?;
     crate::control::membership::rehearsal::release(tx, &mut service);

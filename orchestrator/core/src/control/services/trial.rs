@@ -9,7 +9,7 @@ use crate::tasks::orchestrate::{has_trials, is_up_to_date};
 
 /// Makes the last spec that has served the previous one of `new`, which is `old` after an update.
 pub(crate) fn follow_update(tx: &Tx<'_>, old: &Service, new: &mut Service) {
-    let was_stopped = old.spec.replicas() == Some(0);
+    let was_stopped = old.is_off();
     let Some(mut stable) = old.stable_spec().cloned() else {
         new.trial = begin(tx, old, new);
         if was_stopped {
@@ -36,8 +36,8 @@ pub(crate) fn begin(state: &State, old: &Service, new: &Service) -> Option<Trial
     }
     let mut tasks = state.tasks_of(Some(&old.id));
     // A stopped service has no tasks that could show it.
-    let has_served = old.spec.replicas() == Some(0)
-        || tasks.any(|task| is_up_to_date(old, task) && task.running_since.is_some());
+    let has_served =
+        old.is_off() || tasks.any(|task| is_up_to_date(old, task) && task.running_since.is_some());
     has_served.then(|| Trial {
         stable_version: old.spec_version,
         written: BTreeSet::new(),

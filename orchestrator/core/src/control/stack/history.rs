@@ -344,8 +344,7 @@ fn verdict(
     let has_served =
         serving_since(tx, service).is_some_and(|start| start.awaited(monitor, tx.now()).is_none());
     let is_idle = entry.outcome == Outcome::InProgress
-        && (service.spec.replicas() == Some(0)
-            || (tx.is_asleep(service) && service.trial.is_none()));
+        && (service.is_off() || (tx.is_asleep(service) && service.trial.is_none()));
     if is_idle || (has_served && !service.runs_once() && (service.trial.is_none() || is_cut_short))
     {
         return Verdict::Served;
@@ -463,7 +462,7 @@ pub(super) fn restores_alike(state: &State, one: &HistoryEntry, other: &HistoryE
                 one.task.is_equivalent(&other.task) && one.endpoint == other.endpoint
             }
             (None, None) => true,
-            (Some(_), None) | (None, Some(_)) => service.spec.replicas() == Some(0),
+            (Some(_), None) | (None, Some(_)) => service.is_off(),
         }
     })
 }

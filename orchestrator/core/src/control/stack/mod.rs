@@ -18,7 +18,7 @@ pub use branch::{Branching, adapt_to_branch, check_data_source};
 use data::{ProjectBackup, ProjectRestore};
 use orch_project::graph::Graph;
 use orch_project::history::Origin;
-use orch_project::labels::{is_of_replica, is_stopped};
+use orch_project::labels::is_of_replica;
 use orch_project::plan::{Action, Deleted, Effect, Plan};
 use orch_project::planner;
 use orch_project::record::Member;
@@ -368,10 +368,9 @@ pub(super) fn follow_command(tx: &mut Tx<'_>, before: &State) {
         for change in after.changed_services(before) {
             if let Some(Service { spec, .. }) = change.any().map(AsRef::as_ref)
                 && stack_of(&spec.labels) == Some(&stored.stack)
-                && !change.is_alike(|old, new| old.spec == new.spec)
+                && !change.is_alike(Service::asks_the_same)
             {
-                let ends = change.new.is_none()
-                    || is_stopped(&spec.labels, &spec.task.placement.constraints);
+                let ends = change.new.is_none_or(|service| service.is_stopped);
                 stored.plan.yield_to_change(&spec.name, ends);
             }
         }

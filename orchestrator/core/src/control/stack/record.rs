@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use orch_project::Names;
-use orch_project::labels::{HOME_SUFFIX, ONE_OFF, PROJECT, SERVICE, is_stopped};
+use orch_project::labels::{HOME_SUFFIX, ONE_OFF, PROJECT, SERVICE};
 use orch_project::record::{self, Record, VolumeOptions};
 use orch_project::translate::{Objects, ServiceFacts};
 
@@ -33,7 +33,7 @@ pub fn current_stack(state: &State, name: &str) -> Stack {
 pub(crate) fn changed_stacks(before: &State, state: &State) -> Names {
     let mut names = Vec::new();
     for change in state.changed_services(before) {
-        if !change.is_alike(|old, new| old.spec == new.spec) {
+        if !change.is_alike(Service::asks_the_same) {
             let versions = change.old.into_iter().chain(change.new);
             names.extend(versions.filter_map(|service| stack_of(&service.spec.labels)));
         }
@@ -69,8 +69,9 @@ pub(super) fn record_changes(tx: &mut Tx<'_>, before: &State) {
         stack.record.take_up(&objects(tx, &name, &stack.record));
         stack.record.forget_settings(&removed);
         let specs = |state| {
-            let specs = State::stack_services(state, &name).map(|service| &service.spec);
-            specs.filter(|spec| !spec.labels.contains_key(ONE_OFF))
+            State::stack_services(state, &name)
+                .filter(|service| !service.spec.labels.contains_key(ONE_OFF))
+                .map(|service| (&service.spec, service.is_stopped))
         };
         stack.version += u64::from(!specs(before).eq(specs(tx)));
         store(tx, stack);
@@ -179,8 +180,7 @@ fn objects(state: &State, stack: &str, record: &Record) -> Objects {
 
 fn facts(state: &State, service: &Service, record: &Record) -> ServiceFacts {
     let (spec, container) = (&service.spec, &service.spec.task.container);
-    let is_stopped = is_stopped(&spec.labels, &spec.task.placement.constraints)
-        && spec.replicas().unwrap_or(0) == 0;
+    let is_stopped = service.is_stopped;
     let mut slots = record
         .services
         .get(&spec.name)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use orch_common::labels::endpoint::OPTION_PREFIX;
 use orch_common::labels::files::{FILES_MODE, FILES_SYNC};
 use orch_common::labels::http::PREFIX;
-use orch_project::labels::{OF_IMAGE, is_stopped};
+use orch_project::labels::OF_IMAGE;
 
 use crate::control::networking::confinement::is_for_proxy;
 use crate::objects::mount::{Mount, MountSource};
@@ -30,11 +30,7 @@ pub(super) fn spec(
         link_file(state, &today.task, mount)?;
     }
     spec.task.force_update = today.task.force_update;
-    let is_stopped =
-        |spec: &ServiceSpec| is_stopped(&spec.labels, &spec.task.placement.constraints);
-    if is_stopped(today) || is_stopped(old) {
-        spec.task.placement.constraints = today.task.placement.constraints.clone();
-    } else if today.task.is_stateful() {
+    if today.task.is_stateful() {
         // The data is where the last version has served.
         let served = service.stable_spec().unwrap_or(today);
         spec.task.placement.constraints = served.task.placement.constraints.clone();

@@ -114,6 +114,7 @@ impl Rollback {
             request: Request {
                 operation: Operation::Deploy(deployment),
                 dependencies: Graph::default(),
+                stop_timeout_seconds: None,
             },
             services,
             actor: self.actor,

@@ -1,11 +1,13 @@
 //! Carries out the steps of a plan as ordinary commands, with the rights of the plan's caller.
 
+mod lifecycle;
+
 use std::sync::Arc;
 
 use orch_project::Names;
-use orch_project::labels::{HOME_SUFFIX, StopSwitch};
+use orch_project::labels::HOME_SUFFIX;
 use orch_project::plan::{Action, Effect, Kind, StepState};
-use orch_project::readiness::{Baseline, Failure, TaskView};
+use orch_project::readiness::{Baseline, Failure};
 use orch_project::record::Removed;
 use orch_project::request::Verb;
 
@@ -14,16 +16,15 @@ use super::{data, failed_job, history, restored, teardown};
 use crate::cluster::consensus::Group;
 use crate::control::command::run_unrecorded;
 use crate::control::services::file::is_restorable;
-use crate::control::{Actor, Command, ControlError, is_unchanged, update_service};
-use crate::objects::service::{ServiceMode, UpdateStatus};
+use crate::control::services::stopped;
+use crate::control::{Actor, Command, ControlError, is_unchanged};
+use crate::objects::service::UpdateStatus;
 use crate::objects::stack::PlannedService;
 use crate::objects::{
-    FileKind, ImageRef, PlanInput, RegistryCredentials, Service, ServiceSpec, StackPlan, Task,
-    TaskSpec,
+    FileKind, ImageRef, PlanInput, RegistryCredentials, Service, ServiceSpec, StackPlan, TaskSpec,
 };
 use crate::store::{ObjectKey, State, Tx};
 use crate::tasks::orchestrate::{self, cron, service_view};
-use crate::tasks::task_state::DesiredState;
 
 /// The arguments of [`orch_project::plan::Plan::begin`].
 #[derive(Debug, Default)]
@@ -124,7 +125,16 @@ pub(super) fn begin(
         return Ok(Begun::with(effect, None));
     }
     let service = tx.stack_service(stack, &step.name).cloned();
-    let mut executor = Executor { tx, actor, stack };
+    if let Some(service) = service.as_ref().filter(|_| step.changes_service()) {
+        lifecycle::impose_grace(tx, service, stored.plan.grace);
+    }
+    let verb = stored.plan.verb;
+    let mut executor = Executor {
+        tx,
+        actor,
+        stack,
+        verb,
+    };
     match (&step.action, service) {
         (
             Action::Await(_) | Action::Save | Action::Stage | Action::Replace | Action::Install,
@@ -136,7 +146,7 @@ pub(super) fn begin(
                 .get(&step.name)
                 .cloned()
                 .ok_or_else(|| ControlError::invalid("the request lacks its spec"))?;
-            let (verb, is_forced) = (stored.plan.verb, stored.plan.forces(index));
+            let is_forced = stored.plan.forces(index);
             if verb == Verb::Create {
                 return executor.create(service, planned, is_forced);
             }
@@ -242,13 +252,14 @@ fn rebased(planned: ServiceSpec, service: &Service, verb: Verb) -> ServiceSpec {
 
 /// Whether a job is running with this spec. A second command must not kill a migration.
 fn is_running_as(state: &State, job: &Service, spec: &ServiceSpec) -> bool {
-    job.runs_once() && job.spec == *spec && cron::still_works(state, job)
+    job.runs_once() && !job.is_stopped && job.spec == *spec && cron::still_works(state, job)
 }
 
 struct Executor<'a, 't> {
     tx: &'a mut Tx<'t>,
     actor: Actor,
     stack: &'a str,
+    verb: Verb,
 }
 
 impl Executor<'_, '_> {
@@ -284,7 +295,12 @@ impl Executor<'_, '_> {
                 Effect::Restarted
             };
         }
-        self.run(Command::StartService(service.id.clone()))?;
+        if !service.is_stopped || !matches!(self.verb, Verb::Create | Verb::Rollback) {
+            self.run(Command::StartService(service.id.clone()))?;
+            if service.is_stopped && effect == Effect::Unchanged {
+                effect = Effect::Changed;
+            }
+        }
         Ok(Begun::with(effect, Some(baseline)))
     }
 
@@ -306,64 +322,13 @@ impl Executor<'_, '_> {
         }
         // A schedule goes on, as it does after `stop`.
         let is_scheduled = cron::schedule_of(self.tx, &planned.spec).is_some();
-        if !is_scheduled {
-            stop_switch(&mut planned.spec).stop();
-        }
+        let name = planned.spec.name.clone();
         let mut begun = self.deploy(service, planned, is_forced)?;
-        if !is_scheduled {
+        if !is_scheduled && let Some(deployed) = self.tx.service_by_name(&name).cloned() {
+            stopped::stop(self.tx, &deployed.id);
             begun.baseline = view.map(|view| view.before_stop());
         }
         Ok(begun)
-    }
-
-    fn start(&mut self, service: &Service) -> Result<Begun, ControlError> {
-        let view = service_view(self.tx, service);
-        if !view.needs_start() {
-            return Ok(Begun::with(Effect::Unchanged, None));
-        }
-        let mut effect = Effect::Unchanged;
-        if view.is_stopped || view.is_job() {
-            let mut spec = service.spec.clone();
-            stop_switch(&mut spec).start();
-            self.run(update(service, spec, None))?;
-            effect = Effect::Changed;
-        }
-        self.run(Command::StartService(service.id.clone()))?;
-        Ok(Begun::with(effect, Some(view.before_start())))
-    }
-
-    fn stop(&mut self, service: &Service) -> Result<Begun, ControlError> {
-        let (view, mut spec) = (service_view(self.tx, service), service.spec.clone());
-        if view.needs_stop() {
-            spec = running_spec(self.tx, service).unwrap_or(spec);
-            stop_switch(&mut spec).stop();
-        }
-        self.authorize(&update(service, spec.clone(), None))?;
-        let mut effect = Effect::Unchanged;
-        if spec != service.spec {
-            // The command would wake a sleeping stack.
-            update_service(self.tx, &service.id, service.meta.version, spec)?;
-            effect = Effect::Changed;
-        } else if view.is_scheduled && view.tasks.iter().any(TaskView::is_live) {
-            self.end_run(service.clone());
-            effect = Effect::Changed;
-        }
-        Ok(Begun::with(effect, Some(view.before_stop())))
-    }
-
-    /// Ends the current run of a scheduled job. Its schedule stays.
-    fn end_run(&mut self, mut job: Service) {
-        let live = self
-            .tx
-            .tasks_of(Some(&job.id))
-            .filter(|task| !task.is_done());
-        for task in Vec::from_iter(live.map(|task| Task::clone(task))) {
-            orchestrate::stop(self.tx, task, DesiredState::Shutdown);
-        }
-        if let Some(runs) = &mut job.runs {
-            runs.current = None;
-        }
-        self.tx.put(job);
     }
 
     fn remove(&mut self, kind: Kind, name: &str) -> Result<Begun, ControlError> {
@@ -480,17 +445,5 @@ fn update(
         version: service.meta.version,
         spec: Box::new(spec),
         credentials,
-    }
-}
-
-fn stop_switch(spec: &mut ServiceSpec) -> StopSwitch<'_> {
-    StopSwitch {
-        labels: &mut spec.labels,
-        constraints: &mut spec.task.placement.constraints,
-        task_count: match &mut spec.mode {
-            ServiceMode::Replicated { replicas } => Some(replicas),
-            ServiceMode::ReplicatedJob { max_concurrent, .. } => Some(max_concurrent),
-            ServiceMode::Global | ServiceMode::GlobalJob => None,
-        },
     }
 }

@@ -15,7 +15,7 @@ const ROLLBACK_NOTICE: Duration = Duration::from_mins(10);
 /// It lasts while the service is down too, so that an outage does not announce its end.
 pub(super) fn paused(service: &Service) -> Option<Problem> {
     let update = service.update_status.as_ref()?;
-    (service.has_failed_update() && service.spec.replicas() != Some(0)).then(|| {
+    (service.has_failed_update() && !service.is_off()).then(|| {
         Problem::new(Kind::UpdatePaused, &service.spec.name, &update.message)
             .caused_at(update.started_at)
     })

@@ -458,7 +458,8 @@ pub(crate) fn drain_time(state: &State, task: &Task) -> Duration {
     let service = task.service().and_then(|id| state.service(id));
     let removed = task.removed_service.as_ref().map(|removed| removed.drain);
     let of_service = service.map(|service| routes::drain_of(state, service));
-    of_service.or(removed).unwrap_or_default()
+    let time = of_service.or(removed).unwrap_or_default();
+    time.min(task.timeout().unwrap_or(time))
 }
 
 /// How clients find a task's service, or found it before it was removed.

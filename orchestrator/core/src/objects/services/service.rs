@@ -52,9 +52,22 @@ pub struct Service {
     /// For a sidecar that a deployer has deployed: its rights, which no owner may exceed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployer: Option<Box<Rights>>,
+    /// Whether a Compose command has stopped it. It then gets no tasks, whatever its spec says.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
 }
 
 impl Service {
+    /// Whether it is meant to have no tasks: it is stopped, or scaled to zero.
+    pub fn is_off(&self) -> bool {
+        self.is_stopped || self.spec.replicas() == Some(0)
+    }
+
+    /// Whether users ask the same of two versions of a service.
+    pub fn asks_the_same(&self, other: &Self) -> bool {
+        self.spec == other.spec && self.is_stopped == other.is_stopped
+    }
+
     /// Whether its tasks run to their end once: it is a job, or runs on a schedule like one.
     pub fn runs_once(&self) -> bool {
         self.spec.mode.is_job() || self.runs.is_some()

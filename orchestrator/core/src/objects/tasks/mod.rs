@@ -4,6 +4,7 @@ pub(super) mod attachment;
 pub(super) mod container;
 pub(super) mod data;
 mod fixed_address;
+mod grace;
 pub(super) mod image;
 pub(super) mod occupancy;
 pub(super) mod replacement;

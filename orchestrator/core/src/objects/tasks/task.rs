@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use orch_common::Check;
+use orch_project::plan::Grace;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{NetworkId, NodeId, ServiceId, TaskId};
@@ -104,6 +105,9 @@ pub struct Task {
     /// Whether it and its container stay while its service is stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kept: bool,
+    /// What a command gives it to exit, instead of its spec's grace period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Grace>,
     /// How many tasks have claimed to be its service's primary since it did.
     #[serde(default, skip_serializing_if = "is_default")]
     pub later_primaries: u32,
@@ -176,6 +180,7 @@ impl Task {
             keeps_addresses: false,
             awaits_memory_on: None,
             is_kept: false,
+            grace: None,
             later_primaries: 0,
             drain_wait: None,
             joined: BTreeMap::new(),

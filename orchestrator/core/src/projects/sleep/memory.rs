@@ -13,7 +13,9 @@ use crate::store::{Entropy, State, Tx};
 
 /// The bytes that a group's tasks are expected to use, by their stored peaks and reservations.
 pub fn needed_memory(state: &State, group: &str) -> u64 {
-    let lasting = state.sleepers(group).filter(|service| !service.runs_once());
+    let lasting = state
+        .sleepers(group)
+        .filter(|service| !service.runs_once() && !service.is_stopped);
     let sizes = lasting.map(|service| {
         let each = Demand::of_new(state, &service.id, &service.spec.task).expected;
         each.cast_unsigned()

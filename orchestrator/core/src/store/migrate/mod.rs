@@ -7,6 +7,7 @@
 
 mod cluster;
 mod fields;
+mod stopped;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,30 @@ const STEPS: &[Step] = &[
         kind: "Task",
         table: "tasks",
         apply: tasks::store_cause,
+    },
+    Step {
+        before: Level(7),
+        kind: "Service",
+        table: "services",
+        apply: stopped::of_service,
+    },
+    Step {
+        before: Level(7),
+        kind: "History",
+        table: "history_entries",
+        apply: stopped::of_specs,
+    },
+    Step {
+        before: Level(7),
+        kind: "PlanInput",
+        table: "plan_inputs",
+        apply: stopped::of_specs,
+    },
+    Step {
+        before: Level(7),
+        kind: "Stack",
+        table: "stacks",
+        apply: stopped::of_stack,
     },
     Step {
         before: Level(7),

@@ -37,6 +37,47 @@ fn migrated_task(change: impl FnOnce(&mut Value)) -> Task {
 }
 
 #[test]
+fn stop_in_the_spec_of_an_old_service_becomes_its_field() {
+    use crate::objects::service::ServiceMode::{Global, Replicated, ReplicatedJob};
+    let job = |max_concurrent| ReplicatedJob {
+        max_concurrent,
+        total_completions: 5,
+    };
+    let mut bench = Bench::with_nodes(1);
+    let id = bench.create(service_spec("web", 1));
+    for (old, mode, is_stopped) in [
+        (Replicated { replicas: 0 }, Replicated { replicas: 3 }, true),
+        (
+            Replicated { replicas: 2 },
+            Replicated { replicas: 2 },
+            false,
+        ),
+        (job(0), job(3), true),
+        (Global, Global, true),
+    ] {
+        let mut service = bench.service(&id);
+        service.spec.mode = mode;
+        let (expected, spec) = (service.spec.clone(), &mut service.spec);
+        if old == Global {
+            let constraints = &mut spec.task.placement.constraints;
+            constraints.push("node.id==stopped-by-compose".to_owned());
+        } else {
+            let label = "orchctl.compose.stopped-replicas".to_owned();
+            spec.labels.insert(label, "3".to_owned());
+        }
+        spec.mode = old;
+        service.previous_spec = Some(Box::new(spec.clone()));
+        let entry = Value::Array(vec![value_of(&Change::Put(service.into()))]);
+        let changes = decode_entry(&stored(6, &entry)).unwrap();
+        let [Change::Put(Object::Service(service))] = &changes[..] else {
+            panic!("{changes:?}")
+        };
+        assert_eq!((&service.spec, service.is_stopped), (&expected, is_stopped));
+        assert_eq!(service.previous_spec.as_deref(), Some(&expected));
+    }
+}
+
+#[test]
 fn old_task_gets_its_reason() {
     let reason = |task: Task| (task.reason(), task.takes_over);
     assert_eq!(reason(migrated_task(|_| ())), (None, false));

@@ -35,6 +35,7 @@ impl HookedTask<'_> {
         let phase = match step {
             // It has its stop signal already, or cannot run a command.
             Step::Act(Action::Stop) if matches!(health, Health::Ending | Health::Paused) => None,
+            Step::Act(Action::Stop) if self.task.is_killed() => None,
             Step::Act(Action::Stop) => Some(Phase::PreStop),
             Step::Report(status) if status.is_unhealthy() => None,
             Step::Report(_) | Step::Wait if is_starting => Some(Phase::PostStart),

@@ -78,8 +78,14 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
         let service = canary::review(tx, service, &mut canaries, &mut slots, alarm);
         slots.record_volumes(tx);
         stopped::keep_tasks(tx, &service, &mut slots);
+        if service.is_stopped {
+            stopped::remove_tasks(tx, &mut slots);
+            stopped::remove_tasks(tx, &mut canaries);
+        }
         let is_asleep = tx.sleep_phase(&service).is_stopped();
-        if let Some(schedule) = cron::schedule_of(tx, &service.spec) {
+        if service.is_stopped && service.runs_once() {
+            failover::give_up(tx, &service, &mut slots, alarm);
+        } else if let Some(schedule) = cron::schedule_of(tx, &service.spec) {
             let clockwork = if is_asleep {
                 Clockwork::Stands
             } else {
@@ -95,8 +101,8 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
                     failover::give_up(tx, &service, &mut slots, alarm);
                 }
                 false => {
-                    let is_held =
-                        service.canary().is_some() && sleep::awaits_dependencies(tx, &service);
+                    let is_held = service.canary().is_some()
+                        && (service.is_stopped || sleep::awaits_dependencies(tx, &service));
                     keep_running(tx, service, &mut slots, (clockwork, alarm));
                     // A canary starts at once, and its failure would roll the update back.
                     if !is_held {
@@ -128,9 +134,11 @@ fn keep_running(
     let stable = predicates::stable(&service);
     update::keep_in_place(tx, &stable, slots);
     match service.spec.replicas() {
+        _ if service.is_stopped => {}
         Some(replicas) => replicated::scale(tx, &stable, replicas, slots),
         None => global::cover(tx, &stable, slots),
     }
+    stopped::restore_grace(tx, &service, slots);
     let mut pass = Pass {
         service: &stable,
         clockwork,

@@ -3,10 +3,8 @@
 //! They are scaled away like any others, so they no longer count for their slots. Only their
 //! deletion waits, and their number is that of the service's history when it was stopped.
 
-use orch_common::labels::STOPPED_REPLICAS;
-
+use super::predicates::is_up_to_date;
 use super::slots::Slots;
-use crate::objects::service::ServiceMode;
 use crate::objects::volume::OperationKind;
 use crate::objects::{Service, Task};
 use crate::store::{State, Tx};
@@ -15,7 +13,7 @@ use crate::volumes::volume_binding::Binding;
 
 /// Marks the tasks of a stopped service. Call this before they are scaled away.
 pub(super) fn keep_tasks(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
-    if !is_stopped(service) {
+    if !service.is_stopped {
         return;
     }
     for slot in slots.0.values_mut() {
@@ -34,7 +32,7 @@ pub(super) fn keep_tasks(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) 
 /// container would lead to the outdated copies.
 pub(super) fn is_still_kept(state: &State, task: &Task) -> bool {
     let service = task.service().and_then(|id| state.service(id));
-    if !task.is_kept || !service.is_some_and(|service| is_stopped(service)) {
+    if !task.is_kept || !service.is_some_and(|service| service.is_stopped) {
         return false;
     }
     let binding = Binding::of(state, task);
@@ -44,15 +42,22 @@ pub(super) fn is_still_kept(state: &State, task: &Task) -> bool {
     !is_moving && !binding.strands(task)
 }
 
-/// A stopped global service is left out: its tasks stay in its history anyway.
-fn is_stopped(service: &Service) -> bool {
-    service.spec.labels.contains_key(STOPPED_REPLICAS)
-        && matches!(
-            service.spec.mode,
-            ServiceMode::Replicated { replicas: 0 }
-                | ServiceMode::ReplicatedJob {
-                    max_concurrent: 0,
-                    ..
-                }
-        )
+/// Ends all tasks of a stopped service.
+pub(super) fn remove_tasks(tx: &mut Tx<'_>, slots: &mut Slots) {
+    for slot in slots.0.values_mut() {
+        slot.stop(tx, DesiredState::Remove, |_| true);
+    }
+}
+
+/// Takes a command's timeout back from the tasks that it has not stopped, and is not going to.
+pub(super) fn restore_grace(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) {
+    for slot in slots.0.values_mut() {
+        slot.change(tx, |_, task| {
+            let stays = task.grace.is_some() && task.is_wanted() && is_up_to_date(service, task);
+            stays.then(|| Task {
+                grace: None,
+                ..task.clone()
+            })
+        });
+    }
 }

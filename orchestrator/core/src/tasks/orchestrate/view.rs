@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use orch_common::failure::in_short;
-use orch_project::labels::is_stopped;
 use orch_project::readiness::{
     self, Desired, FirstStart, Mode, ServiceView, Sleep, TaskView, Update,
 };
@@ -35,7 +34,7 @@ pub fn service_view(state: &State, service: &Service) -> ServiceView {
         },
         completed: service.job.as_ref().map_or(0, JobRun::completed),
         is_scheduled: service.runs.is_some(),
-        is_stopped: is_stopped(&spec.labels, &spec.task.placement.constraints),
+        is_stopped: service.is_stopped,
         update: service.update_status.as_ref().map(update),
         is_routed: spec.is_routed(),
         has_probation: has_trials(service),
@@ -95,7 +94,7 @@ fn task_view(state: &State, task: &Task) -> TaskView {
         (None, TaskOwner::Service { labels, .. }) => labels.options().endpoint.drain,
         (None, TaskOwner::Attachment { .. }) => Duration::ZERO,
     };
-    let grace = task.spec.container.stop_grace_period;
+    let grace = task.grace_period();
     let before_signal = drain.saturating_add(task.spec.container.options().hooks.stop_time());
     TaskView {
         id: task.id.to_string(),

@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_common::labels::STOPPED_REPLICAS;
-
 use super::{change, names, rebuild};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::scope::Scope;
@@ -139,15 +137,11 @@ fn wants_record(
     (service, (policy, is_explicit)): (&Service, (Policy, bool)),
     (name, mount): (&str, &Mount),
 ) -> bool {
-    let mut at_once = match service.spec.mode {
+    let at_once = match service.spec.mode {
         ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global | ServiceMode::GlobalJob => return false,
     };
-    if at_once == 0 {
-        let stopped = service.spec.labels.get(STOPPED_REPLICAS);
-        at_once = stopped.and_then(|count| count.parse().ok()).unwrap_or(0);
-    }
     let is_one_copy =
         at_once <= 1 || service.is_per_slot(mount) || state.group_of(service).next().is_some();
     let mut nodes = state.nodes();
@@ -194,8 +188,7 @@ fn note_stopped_users(state: &State, volume: &mut Volume) {
         .users
         .iter()
         .filter_map(|user| state.service(&user.service));
-    volume.has_stopped_user =
-        services.any(|service| service.spec.labels.contains_key(STOPPED_REPLICAS));
+    volume.has_stopped_user = services.any(|service| service.is_stopped);
 }
 
 /// Lets another node have a new volume if no container was ever created for it, as after a failed

@@ -58,7 +58,7 @@ fn volumes_used_by(state: &State, service: &Service, asked: &Names<'_>) -> BTree
         }
     }
     // A stopped service will start with all of its replicas again.
-    if service.spec.replicas() == Some(0) {
+    if service.is_off() {
         let recorded = state.volumes_of(&service.id);
         names.extend(recorded.map(|volume| volume.name.clone()));
     }

@@ -84,6 +84,9 @@ pub enum DeployedCommand {
     },
     /// Replace the tasks of services, one at a time, with the current files
     Restart {
+        /// How long to wait.
+        #[command(flatten)]
+        timeout: StopTimeout,
         /// Do not restart the services that depend on them with "restart: true"
         #[arg(long)]
         no_deps: bool,
@@ -107,7 +110,7 @@ pub enum DeployedCommand {
 /// `--timeout`
 #[derive(Debug, Default, Args)]
 pub struct StopTimeout {
-    /// Kill tasks after this time, if it is shorter than their stop_grace_period
+    /// Give tasks this time to exit, instead of their stop_grace_period
     #[arg(short, long, value_name = "SECONDS")]
     pub timeout: Option<u32>,
 }

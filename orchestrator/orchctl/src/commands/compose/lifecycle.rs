@@ -17,11 +17,11 @@ use super::target::Target;
 use super::tool::{self, Tool};
 use crate::advice;
 use crate::args::{ComposeUp, ProjectFlags, Scale};
+use crate::client::{Client, segment};
 use crate::model::{Service, Task};
 use crate::output;
 use crate::progress::snapshot::{lost_nodes, tasks};
 use crate::project::DIRECTORY;
-use crate::spec::stop_switch;
 
 /// The tasks of a service that have not ended, except on nodes that are down.
 pub async fn live_tasks(cluster: &Cluster, service: &Service) -> Result<Vec<Task>> {
@@ -47,30 +47,37 @@ async fn stop_by(
         let mut services = target.selection.services(&project.record);
         services.extend(project.upcoming(&target.selection));
         let operation = operation(services);
-        Ok(Submission {
-            stop_timeout,
-            ..Submission::new(project, operation, target.selection.dependencies())
-        })
+        let submission = Submission::new(project, operation, target.selection.dependencies());
+        Ok(submission.with_stop_timeout(stop_timeout))
     };
     plans::run(&cluster.client, prepare).await
 }
 
 /// As in Docker, SIGKILL stops a service whatever its restart policy.
 pub async fn kill(cluster: &Cluster, target: &Target, signal: &str) -> Result<()> {
-    let stops = ["KILL", "9"].contains(&signal.to_uppercase().trim_start_matches("SIG"));
+    if ["KILL", "9"].contains(&signal.to_uppercase().trim_start_matches("SIG")) {
+        return stop_by(cluster, target, Operation::Kill, None).await;
+    }
     let project = target.read(&cluster.client).await?;
     for name in target.selection.services(&project.record) {
         for task in live_tasks(cluster, &project.services[&name]).await? {
-            // The plan would let its node begin the hook.
-            if !stops || plans::has_pre_stop_hook(&task) {
-                plans::signal(&cluster.client, &task, signal).await?;
-            }
+            send_signal(&cluster.client, &task, signal).await?;
         }
     }
-    if stops {
-        stop_by(cluster, target, Operation::Kill, Some(0)).await?;
-    }
     Ok(())
+}
+
+/// Sends a signal to a task, if its process runs.
+async fn send_signal(client: &Client, task: &Task, signal: &str) -> Result<()> {
+    let (true, Some(container)) = (task.status.is_up(), &task.status.container_status) else {
+        return Ok(());
+    };
+    let path = format!("/containers/{}/kill", segment(&container.container_id));
+    match client.post(&path).query("signal", signal).done().await {
+        // It has ended meanwhile.
+        Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
+        sent => Ok(sent?),
+    }
 }
 
 pub async fn start(cluster: &Cluster, flags: &ProjectFlags, target: &Target) -> Result<()> {
@@ -112,7 +119,6 @@ pub async fn scale(
         for Scale { service, replicas } in scales {
             let mut spec = services[service].spec.clone();
             output::line(&format!("Scaling service {} to {replicas}", spec.name))?;
-            stop_switch(&mut spec).start();
             spec.mode.replicated.get_or_insert_default().replicas = Some(*replicas);
             specs.push(spec);
         }
@@ -121,9 +127,7 @@ pub async fn scale(
             for name in &needed - &target.selection.services(&project.record) {
                 if project.record.services[&name].is_stopped {
                     output::line(&format!("Starting service {name}"))?;
-                    let mut spec = project.services[&name].spec.clone();
-                    stop_switch(&mut spec).start();
-                    specs.push(spec);
+                    specs.push(project.services[&name].spec.clone());
                 }
             }
         }
@@ -141,6 +145,7 @@ pub async fn restart(
     flags: &ProjectFlags,
     target: &Target,
     no_deps: bool,
+    timeout: Option<u32>,
 ) -> Result<()> {
     let prepare = async || {
         let project = target.read(&cluster.client).await?;
@@ -161,13 +166,12 @@ pub async fn restart(
         )
         .await?;
         for Service { mut spec, .. } in services.into_values() {
-            stop_switch(&mut spec).start();
             if let Some(fresh) = fresh.get(&spec.name) {
                 refresh_files(&mut spec, fresh);
             }
             specs.push(spec);
         }
-        Ok(redeployment(project, target, Verb::Restart, specs))
+        Ok(redeployment(project, target, Verb::Restart, specs).with_stop_timeout(timeout))
     };
     plans::run(&cluster.client, prepare).await
 }

@@ -139,8 +139,19 @@ async fn on_deployed(
         DeployedCommand::Kill { signal, services } => {
             lifecycle::kill(cluster, &target(&services)?, &signal).await
         }
-        DeployedCommand::Restart { no_deps, services } => {
-            lifecycle::restart(cluster, flags, &target(&services)?, no_deps).await
+        DeployedCommand::Restart {
+            timeout,
+            no_deps,
+            services,
+        } => {
+            lifecycle::restart(
+                cluster,
+                flags,
+                &target(&services)?,
+                no_deps,
+                timeout.timeout,
+            )
+            .await
         }
         DeployedCommand::Scale { no_deps, scales } => {
             let named = Vec::from_iter(scales.iter().map(|scale| scale.service.clone()));

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use orch_api_types::Labels;
 use orch_api_types::orch::Sleep;
 use orch_common::Check;
-use orch_project::labels::{NAMESPACE, RUN_NAME, is_stopped};
+use orch_project::labels::{NAMESPACE, RUN_NAME};
 use serde::Serialize;
 use serde_json::json;
 
@@ -196,12 +196,6 @@ impl Replica<'_> {
         }
         publishers
     }
-}
-
-/// Whether a service without tasks is waiting for `compose start`.
-pub fn is_created(service: &Service) -> bool {
-    let spec = &service.spec;
-    is_stopped(&spec.labels, &spec.task_template.placement.constraints)
 }
 
 /// `SERVICE.SLOT`, `SERVICE.NODE` in a global service, or the name from `run --name`.

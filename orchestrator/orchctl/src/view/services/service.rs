@@ -146,6 +146,7 @@ pub fn replicas(service: &Service) -> String {
     let status = service.service_status.clone().unwrap_or_default();
     let running = status.running_tasks;
     let counts = match &service.spec.mode {
+        _ if service.stopped => return format!("{running}/0"),
         Mode {
             replicated: Some(replicated),
             ..

@@ -292,6 +292,7 @@ fn branch_that_can_never_fit_evicts_nobody_and_takes_the_fix_for_its_leak() {
         request: Request {
             operation: Operation::Deploy(deployment),
             dependencies: orch_project::graph::Graph::default(),
+            stop_timeout_seconds: None,
         },
         services: [("b_web".to_owned(), planned)].into(),
         actor: control::Actor::with_role(Role::Admin),

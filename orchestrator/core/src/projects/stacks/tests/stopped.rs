@@ -1,8 +1,11 @@
 //! What is left of a stopped service, and `create`.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use super::*;
 use crate::base::ids::TaskId;
-use crate::objects::ServiceSpec;
+use crate::objects::{ServiceSpec, Task};
 use crate::tasks::agent::{self, Container, ContainerState, Exit, Step};
 use crate::tasks::task_state::TaskState;
 
@@ -95,4 +98,127 @@ fn create_starts_nothing_and_stops_only_what_has_changed() {
     let tasks = world.bench.wanted(&id);
     let images = Vec::from_iter(tasks.iter().map(|task| task.spec.container.image.as_str()));
     assert_eq!(images, ["db:2", "db:2"]);
+}
+
+/// The tasks of `db` that should run.
+fn wanted(world: &World) -> Vec<Arc<Task>> {
+    let tasks = world.bench.state.tasks().filter(|task| task.is_wanted());
+    tasks.cloned().collect()
+}
+
+#[test]
+fn stop_ends_the_tasks_of_each_mode_and_leaves_the_spec_as_it_is() {
+    let job = ServiceMode::ReplicatedJob {
+        max_concurrent: 2,
+        total_completions: 2,
+    };
+    let replicated = ServiceMode::Replicated { replicas: 2 };
+    for mode in [replicated, ServiceMode::Global, job, ServiceMode::GlobalJob] {
+        let mut world = World::new();
+        let mut spec = world.spec("db", 2);
+        spec.task.container.mounts.clear();
+        if mode.is_job() {
+            spec.task.container.image = BROKEN.to_owned();
+        }
+        spec.mode = mode;
+        deploy(&mut world, Verb::Up, &spec);
+        carry_out(&mut world, &Operation::Stop(names(&["db"])));
+        let states = Vec::from_iter(world.bench.state.tasks().map(|task| task.status.state));
+        assert_eq!(states, [TaskState::Shutdown; 2], "{:?}", spec.mode);
+        let service = world.service("db").unwrap();
+        assert_eq!((&service.spec, &service.previous_spec), (&spec, &None));
+        assert_eq!(world.bench.state.unfinished_plans().count(), 0);
+
+        carry_out(&mut world, &Operation::Start(names(&["db"])));
+        assert_eq!(wanted(&world).len(), 2, "{:?}", spec.mode);
+    }
+}
+
+#[test]
+fn update_of_a_single_service_ends_its_stop_unless_it_concerns_no_task() {
+    type Edit = fn(&mut ServiceSpec);
+    let edits: [(Edit, usize); 4] = [
+        (|_| {}, 2),
+        (
+            |spec| spec.mode = ServiceMode::Replicated { replicas: 3 },
+            3,
+        ),
+        (|spec| spec.task.force_update += 1, 2),
+        (|spec| drop(spec.labels.insert("a".into(), "b".into())), 0),
+    ];
+    for (edit, running) in edits {
+        let mut world = World::new();
+        let mut spec = world.spec("db", 2);
+        deploy(&mut world, Verb::Up, &spec);
+        carry_out(&mut world, &Operation::Stop(names(&["db"])));
+        edit(&mut spec);
+        let service = world.service("db").unwrap();
+        let update = Command::UpdateService {
+            id: service.id.clone(),
+            version: service.meta.version,
+            spec: Box::new(spec),
+            credentials: None,
+        };
+        world.run(update).unwrap();
+        world.settle();
+        assert_eq!(wanted(&world).len(), running);
+        let member = world.bench.state.member(world.service("db").unwrap());
+        assert_eq!(member.unwrap().is_stopped, running == 0);
+    }
+}
+
+#[test]
+fn start_runs_a_completed_job_again() {
+    let mut world = World::new();
+    let mut spec = world.spec("db", 1);
+    spec.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    deploy(&mut world, Verb::Up, &spec);
+    carry_out(&mut world, &Operation::Start(names(&["db"])));
+    assert_eq!(world.service("db").unwrap().job_iteration(), 1);
+    assert!(wanted(&world)[0].is_done());
+}
+
+/// Submits a request with `--timeout 600`. No node does anything.
+fn begin_with_timeout(world: &mut World, mut submission: Submission) -> PlanId {
+    submission.request.stop_timeout_seconds = Some(600);
+    let id = world.submit(submission).unwrap();
+    while world.lead() {}
+    id
+}
+
+#[test]
+fn timeout_replaces_the_grace_period_and_the_deadline_until_kill_cuts_it_short() {
+    let mut world = World::new();
+    let spec = world.spec("db", 1);
+    deploy(&mut world, Verb::Up, &spec);
+    let stop = world.request(Operation::Stop(names(&["db"])), Graph::default());
+    let plan = begin_with_timeout(&mut world, stop);
+    let task = |world: &World| Arc::clone(world.bench.state.tasks().next().unwrap());
+    assert_eq!(task(&world).grace_period(), Some(Duration::from_secs(600)));
+    world.wait(600);
+    while world.lead() {}
+    assert!(!world.plan(&plan).has_ended());
+
+    let kill = world.request(Operation::Kill(names(&["db"])), Graph::default());
+    world.submit(kill).unwrap();
+    assert!(task(&world).is_killed());
+}
+
+#[test]
+fn scaling_down_waits_for_the_surplus_and_only_that_gets_the_timeout() {
+    let mut world = World::new();
+    let spec = world.spec("db", 3);
+    deploy(&mut world, Verb::Up, &spec);
+    let specs = vec![world.spec("db", 1)];
+    let scale = world.deployment(Deployment::default(), specs, Graph::default());
+    let plan = begin_with_timeout(&mut world, scale);
+    assert!(!world.plan(&plan).has_ended());
+    for task in world.bench.state.tasks() {
+        assert_eq!(task.grace.is_none(), task.is_wanted());
+    }
+    world.settle();
+    assert!(world.plan(&plan).has_ended() && !world.plan(&plan).has_failed());
 }

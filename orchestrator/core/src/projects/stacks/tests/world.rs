@@ -118,6 +118,7 @@ impl World {
             request: Request {
                 operation,
                 dependencies,
+                stop_timeout_seconds: None,
             },
             services: BTreeMap::new(),
             actor: self.actor.clone(),

@@ -63,7 +63,7 @@ fn is_going_to_run(state: &State, service: &Service) -> bool {
         })
     };
     !service.runs_once()
-        && service.spec.replicas() != Some(0)
+        && !service.is_off()
         && !state.is_stopped_for_rehearsal(&service.id)
         && !slots_of(state, service).0.values().any(has_ended)
 }

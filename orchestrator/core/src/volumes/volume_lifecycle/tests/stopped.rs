@@ -1,6 +1,5 @@
 //! The volumes of a service that `compose stop` has stopped.
 
-use orch_common::labels::STOPPED_REPLICAS;
 use orch_common::labels::files::FILES;
 use orch_units::Digest;
 
@@ -17,19 +16,13 @@ fn stopped_with_files(replicas: u64) -> (Bench, usize) {
     }
     let mut bench = Bench::with_nodes(3);
     let id = bench.create(service_spec("db", 0));
-    let mut deploy = |spec: &ServiceSpec| {
+    for is_stopped in [false, true] {
         // A user would have to push the files first.
         let mut service = bench.service(&id);
-        (service.spec, service.spec_version) = (spec.clone(), service.spec_version + 1);
+        (service.spec, service.spec_version, service.is_stopped) = (spec.clone(), 2, is_stopped);
         bench.change(|tx| tx.put(service));
         bench.run_for(10);
-    };
-    deploy(&spec);
-    spec.mode = ServiceMode::Replicated { replicas: 0 };
-    deploy(&with_labels(
-        spec,
-        &[(STOPPED_REPLICAS, &replicas.to_string())],
-    ));
+    }
     assert!(bench.state.volume_by_name("data").is_none());
     let node = bench.tasks(&id)[0].node.clone();
     let index = (0..3).find(|index| Some(bench.node(*index)) == node);

@@ -215,14 +215,9 @@ impl<'a> Attached<'a> {
         output::diagnostic("Stopping; press Ctrl-C to leave the rest running");
         let prepare = async || {
             let stored = StoredProject::read(client, &self.project.name).await?;
-            Ok(Submission {
-                stop_timeout: self.stop_timeout,
-                ..Submission::new(
-                    stored,
-                    Operation::Stop(running.clone()),
-                    self.project.graph()?,
-                )
-            })
+            let operation = Operation::Stop(running.clone());
+            let submission = Submission::new(stored, operation, self.project.graph()?);
+            Ok(submission.with_stop_timeout(self.stop_timeout))
         };
         plans::run(client, prepare).await
     }

@@ -101,8 +101,7 @@ fn request(prepared: &Prepared, args: &ComposeUp) -> Result<Submission> {
     deployment.successors = safeguards::successors(prepared);
     Ok(Submission {
         wait_timeout: args.wait_timeout,
-        stop_timeout: args.timeout.timeout,
-        ..deploy(prepared, deployment)?
+        ..deploy(prepared, deployment)?.with_stop_timeout(args.timeout.timeout)
     })
 }
 

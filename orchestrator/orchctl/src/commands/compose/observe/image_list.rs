@@ -51,7 +51,7 @@ pub async fn run(
     let (mut entries, mut images) = (Vec::new(), BTreeMap::new());
     for service in snapshot.services.values() {
         let tasks = snapshot.replicas(service);
-        if tasks.is_empty() && view::is_created(service) {
+        if tasks.is_empty() && service.stopped {
             let reference = &service.spec.task_template.container_spec.image;
             entries.push(Entry::new(service.spec.name.clone(), reference, None));
         }

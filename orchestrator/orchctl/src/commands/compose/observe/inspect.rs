@@ -34,7 +34,7 @@ pub async fn ps(
     let shows_all = args.all || !states.is_empty();
     for (key, service) in &snapshot.services {
         let mut tasks = Vec::from_iter(snapshot.replicas(service).into_iter().map(Some));
-        if tasks.is_empty() && shows_all && !args.quiet && view::is_created(service) {
+        if tasks.is_empty() && shows_all && !args.quiet && service.stopped {
             tasks.push(None);
         }
         let group = sleep::group_of(&cluster.client, service).await?;

@@ -1,7 +1,6 @@
 //! Submits a request for a project, and watches its plan to the end.
 
 mod report;
-mod signals;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,7 +15,6 @@ use orch_project::planner;
 use orch_project::request::{Operation, Request, Verb};
 
 use report::Report;
-pub use signals::{has_pre_stop_hook, signal};
 use tokio::signal::unix::{self, Signal, SignalKind};
 
 use super::data::tracking::await_tracking;
@@ -42,8 +40,6 @@ pub struct Submission {
     pub specs: BTreeMap<String, ServiceSpec>,
     /// Their registry logins.
     pub logins: Labels,
-    /// `--timeout`: the seconds after which stopping tasks are killed.
-    pub stop_timeout: Option<u32>,
     /// `--wait-timeout`: the seconds after which the plan is canceled.
     pub wait_timeout: Option<u32>,
     /// The Git commit of the files, for the history.
@@ -63,13 +59,19 @@ impl Submission {
             request: Request {
                 operation,
                 dependencies,
+                stop_timeout_seconds: None,
             },
             specs: BTreeMap::new(),
             logins: Labels::new(),
-            stop_timeout: None,
             wait_timeout: None,
             commit: None,
         }
+    }
+
+    /// The same request with `--timeout`.
+    pub fn with_stop_timeout(mut self, seconds: Option<u32>) -> Self {
+        self.request.stop_timeout_seconds = seconds;
+        self
     }
 
     /// The plan that the leader makes for it too.
@@ -173,7 +175,7 @@ async fn watch(
         .and_then(|submission| submission.wait_timeout)
         .map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into()));
     let is_interrupted = tokio::select! {
-        ended = follow(client, submission, path, &mut report) => {
+        ended = follow(client, path, &mut report) => {
             ended?;
             return report.outcome(Vec::new()).await;
         }
@@ -192,19 +194,10 @@ async fn watch(
     }
 }
 
-async fn follow(
-    client: &Client,
-    submission: Option<&Submission>,
-    path: &str,
-    report: &mut Report<'_>,
-) -> Result<()> {
-    let mut signals = submission.map(|submission| signals::Sender::new(client, submission));
+async fn follow(client: &Client, path: &str, report: &mut Report<'_>) -> Result<()> {
     let mut changed_at = Instant::now();
     loop {
         let status = status(client, path).await?;
-        if let Some(signals) = &mut signals {
-            signals.send_due(&status.plan).await;
-        }
         let has_ended = status.plan.has_ended();
         if report.show(status)? {
             changed_at = Instant::now();

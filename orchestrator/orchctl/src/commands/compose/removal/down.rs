@@ -69,10 +69,7 @@ pub(crate) async fn down(
             Operation::Remove(removal),
             target.selection.dependencies(),
         );
-        Ok(Submission {
-            stop_timeout: args.timeout.timeout,
-            ..submission
-        })
+        Ok(submission.with_stop_timeout(args.timeout.timeout))
     };
     if is_dry_run {
         return dry_run::removal(&prepare().await?);
@@ -120,14 +117,12 @@ async fn down_all(
                     .all(|line| lines.contains(line)),
             "nothing was removed, because project {name} has changed: run the command again"
         );
-        Ok(Submission {
-            stop_timeout: args.timeout.timeout,
-            ..Submission::new(
-                project,
-                Operation::Remove(current.removal),
-                Graph::default(),
-            )
-        })
+        let submission = Submission::new(
+            project,
+            Operation::Remove(current.removal),
+            Graph::default(),
+        );
+        Ok(submission.with_stop_timeout(args.timeout.timeout))
     };
     let outcome = plans::run(client, prepare).await;
     // Even after a failure: a second attempt would not know the names that the cluster has removed.
