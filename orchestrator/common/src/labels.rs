@@ -208,6 +208,13 @@ pub mod address {
     pub const RESERVED: &str = "orch.reserved-addresses";
 }
 
+/// Driver options of a service's network.
+pub mod network {
+    /// The names that only its tasks have for other services of its Compose project:
+    /// `SERVICE:ALIAS`, separated by commas.
+    pub const LINKS: &str = "orch.links";
+}
+
 /// Labels of a container's namespaces, and their values.
 pub mod namespace {
     /// What the key of each label begins with.

@@ -17,6 +17,10 @@ pub struct Record {
     /// The services in the active profiles of its last files, even if they were never created, and
     /// their aliases. All have the project's prefix.
     pub declared: Names,
+    /// For those of [`Self::declared`] whose service was removed: the IDs of the shared networks
+    /// that it was on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub vacated: BTreeMap<String, Names>,
     /// The flags of the last `up` that has selected each service, as the labels that stand for
     /// them. That command may have failed before the service got those.
     pub settings: BTreeMap<String, Labels>,

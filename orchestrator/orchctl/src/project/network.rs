@@ -1,12 +1,13 @@
 //! Translates networks, and the names under which services are found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use orch_common::labels::network::LINKS;
 use serde_json::{Value, json};
 
 use super::{
-    MAX_NAME, NO_NETWORK, Project, Service, addresses, bridge, entries, items, push, stack_key,
-    take, text,
+    MAX_NAME, NO_NETWORK, Project, Service, addresses, bridge, cluster_name, entries, items, push,
+    stack_key, take, text,
 };
 
 /// The name of the host's network in the stack file.
@@ -29,6 +30,26 @@ const FIXED: [(&str, &str); 3] = [
 ];
 
 impl Project {
+    /// The refusals for `selected` services with the same `container_name`.
+    pub(super) fn shared_container_names(&self, selected: &BTreeSet<String>) -> Vec<String> {
+        let (mut owners, mut refusals) = (BTreeMap::new(), Vec::new());
+        for (key, service) in self
+            .services
+            .iter()
+            .filter(|(key, _)| selected.contains(*key))
+        {
+            if let Some(name) = &service.container_name
+                && let Some(owner) = owners.insert(name, key)
+            {
+                refusals.push(format!(
+                    "services.{key}.container_name: service {owner} has the name {name} too: \
+                     rename one, or start only one of them"
+                ));
+            }
+        }
+        refusals
+    }
+
     pub(super) fn connect(&mut self) {
         let mut networks = self
             .sections
@@ -43,19 +64,8 @@ impl Project {
             addresses::drop_unused_subnets(network);
         }
         self.fix_addresses(&networks);
-        let mut links: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for service in self.services.values_mut() {
-            for link in items(&take(&mut service.keys, "links")) {
-                if let Some((target, alias)) = text(link).split_once(':') {
-                    links
-                        .entry(target.to_owned())
-                        .or_default()
-                        .push(alias.to_owned());
-                }
-            }
-        }
         for (name, service) in &mut self.services {
-            let mut aliases = links.remove(name).unwrap_or_default();
+            let mut aliases = Vec::new();
             let container = take(&mut service.keys, "container_name");
             let replica_name = format!("{}-{name}", self.name);
             aliases.push(
@@ -63,6 +73,7 @@ impl Project {
                     .as_str()
                     .map_or_else(|| format!("{replica_name}-1"), str::to_owned),
             );
+            service.container_name = container.as_str().map(str::to_owned);
             service.replica_name = container.is_null().then_some(replica_name);
             let own_names = [name.as_str()].into_iter().chain(container.as_str());
             service.own_names = own_names.map(str::to_owned).collect();
@@ -76,6 +87,7 @@ impl Project {
             let is_dns_name = |alias: &str| alias.split('.').all(|label| label.len() <= MAX_NAME);
             aliases.retain(|alias| *alias != stack_key(&self.name, name) && is_dns_name(alias));
             service.translate_networks(&aliases, &mut networks);
+            service.translate_links(&self.name);
             service.read_port_ranges();
         }
         for network in networks
@@ -137,6 +149,27 @@ impl Service {
             } else {
                 options
             };
+        }
+    }
+
+    /// A link without an alias is only a dependency, which Compose has added to `depends_on`.
+    fn translate_links(&mut self, project: &str) {
+        let mut links = Vec::new();
+        for link in items(&take(&mut self.keys, "links")) {
+            let parts = text(link).split_once(':');
+            if let Some((target, alias)) = parts.filter(|(target, alias)| target != alias) {
+                links.push(format!("{}:{alias}", cluster_name(project, target)));
+                self.own_names.retain(|name| name != alias);
+            }
+        }
+        // A sidecar, and a service on the host's network or on none, has no map here.
+        let networks = self.keys.get_mut("networks").and_then(Value::as_object_mut);
+        if let Some(networks) = networks
+            && !links.is_empty()
+        {
+            for options in networks.values_mut() {
+                options["driver_opts"][LINKS] = json!(links.join(","));
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Services: create, update, roll back, remove.
 
 use orch_common::labels::address::{IPV4, IPV6};
+use orch_common::labels::network::LINKS;
 
 use orch_project::Names;
 
@@ -364,7 +365,7 @@ pub fn planned_spec_warnings(state: &State, spec: &ServiceSpec, planned: &Names)
         let name = network.map_or(config.target.as_str(), |network| &network.spec.name);
         let options = config.driver_options.keys().map(String::as_str);
         let unused: Vec<&str> = options
-            .filter(|name| ![INTERFACE_SYSCTLS, IPV4, IPV6].contains(name))
+            .filter(|name| ![INTERFACE_SYSCTLS, IPV4, IPV6, LINKS].contains(name))
             .collect();
         let words = || {
             format!(

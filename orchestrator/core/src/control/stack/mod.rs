@@ -5,6 +5,7 @@ mod changes;
 pub mod data;
 mod failed_job;
 pub(crate) mod history;
+mod names;
 mod record;
 mod restored;
 mod rollback;

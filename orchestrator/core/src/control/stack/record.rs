@@ -68,6 +68,7 @@ pub(super) fn record_changes(tx: &mut Tx<'_>, before: &State) {
         }
         stack.record.take_up(&objects(tx, &name, &stack.record));
         stack.record.forget_settings(&removed);
+        super::names::vacate(&mut stack.record, before, &name, &removed);
         let specs = |state| {
             State::stack_services(state, &name)
                 .filter(|service| !service.spec.labels.contains_key(ONE_OFF))

@@ -7,6 +7,7 @@ use orch_project::labels::{FLAG, ONE_OFF};
 use orch_project::record::Record;
 use orch_project::request::{Operation, Request, Verb};
 
+use super::names::aliases;
 use super::record::{current_stack, store};
 use crate::objects::stack::PlannedService;
 use crate::objects::token::stack_of;
@@ -73,12 +74,6 @@ pub(super) fn follow_labels(tx: &mut Tx<'_>, before: &State) {
             store(tx, stack);
         }
     }
-}
-
-fn aliases(spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    let stack = stack_of(&spec.labels).unwrap_or_default();
-    let aliases = spec.networks().iter().flat_map(|config| &config.aliases);
-    aliases.map(move |alias| format!("{stack}_{alias}"))
 }
 
 fn flags(spec: &ServiceSpec) -> Labels {

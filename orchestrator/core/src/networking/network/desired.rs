@@ -5,6 +5,7 @@ mod endpoints;
 mod families;
 mod follow;
 mod hosts;
+mod links;
 mod names;
 mod policies;
 mod pools;
@@ -22,6 +23,7 @@ use std::time::Duration;
 pub(crate) use families::translates_ipv6;
 pub use follow::CommonNetwork;
 use hosts::is_down;
+pub use links::names_key;
 pub use policies::of_service as identity_of;
 use pools::{pool, siblings};
 

@@ -24,7 +24,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use desired::translates_ipv6;
-pub use desired::{CommonNetwork, common, desired, identity_of, published_here};
+pub use desired::{CommonNetwork, common, desired, identity_of, names_key, published_here};
 pub(crate) use desired::{drain_time, endpoint_mode, is_on_down_node, removed_service};
 
 pub use groups::{Group, GroupKind};
@@ -185,10 +185,11 @@ pub struct DesiredNetwork {
     /// [`Resolver::look_up_in_swarm`].
     #[serde(default)]
     pub swarm_names: OrdMap<(Vni, String), BTreeSet<IpAddr>>,
-    /// For each Compose project, what the names of its services mean to its own tasks.
+    /// For each Compose project, what the names of its services mean to its own tasks. Tasks
+    /// with links have another entry: see [`names_key`].
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub project_names: OrdMap<String, Names>,
-    /// The Compose project of each task address that has one.
+    /// The key in `project_names` for each task address of a Compose project.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub task_projects: OrdMap<(Vni, IpAddr), String>,
     /// Names of the cluster's addresses in each network, by the name that a resolver looks up for

@@ -69,7 +69,7 @@ impl DesiredNetwork {
         }
     }
 
-    /// The Compose project of the task with this address.
+    /// The [`names_key`](super::names_key) of the task with this address.
     pub fn project_at(&self, vni: Vni, address: IpAddr) -> Option<&str> {
         self.task_projects.get(&(vni, address)).map(String::as_str)
     }
@@ -100,7 +100,7 @@ fn candidates<'a>(
 }
 
 impl<'a> Resolver<'a> {
-    /// Makes it the resolver of a task of this Compose project.
+    /// Makes it the resolver of a Compose project's task with this [`names_key`](super::names_key).
     #[must_use]
     pub fn in_project(mut self, project: Option<&str>) -> Self {
         self.project_names = project.and_then(|name| self.desired.project_names.get(name));

@@ -6,6 +6,7 @@ pub(super) mod data;
 mod fixed_address;
 mod grace;
 pub(super) mod image;
+pub mod link;
 pub(super) mod occupancy;
 pub(super) mod replacement;
 pub(super) mod sidecar;

@@ -82,7 +82,8 @@ fn is_route(state: &Store, client: &str, target: &Target) -> bool {
 /// A service, or the containers that are not tasks.
 struct End {
     identity: Identity,
-    is_of_project: bool,
+    /// See [`network::names_key`].
+    names_key: Option<String>,
     networks: Vec<Vni>,
 }
 
@@ -95,16 +96,18 @@ impl End {
                 .map(|it| it.vni);
             return Some(Self {
                 identity: Identity::Container,
-                is_of_project: false,
+                names_key: None,
                 networks: networks.collect(),
             });
         }
         let found = state.service_by_name(&resolve(state, stack, name));
         let spec = &found.or_else(|| state.service_by_name(name))?.spec;
         let networks = state.networks_of(spec).into_iter();
+        let identity = network::identity_of(&spec.name, &spec.labels);
+        let project = identity.stack().filter(|_| spec.is_of_project());
         Some(Self {
-            identity: network::identity_of(&spec.name, &spec.labels),
-            is_of_project: spec.is_of_project(),
+            names_key: project.map(|project| network::names_key(project, &spec.task)),
+            identity,
             networks: networks
                 .filter_map(|(id, _)| Some(state.network(id)?.vni))
                 .collect(),
@@ -132,11 +135,10 @@ impl Check {
 
     /// Follows the client's DNS query. `None` if that gives no address.
     fn cluster_name(&self, name: &str) -> Option<Verdict> {
-        let stack = self.client.identity.stack();
         let resolver = self
             .desired
             .resolver(Some(&self.client.identity), &self.client.networks)
-            .in_project(stack.filter(|_| self.client.is_of_project));
+            .in_project(self.client.names_key.as_deref());
         let (vni, addresses) = resolver.find(name).filter(|(_, found)| !found.is_empty())?;
         let servers = BTreeSet::from_iter(resolver.servers((vni, addresses)));
         let judge = |server: &&Identity| self.judge(Server::Inside(vni, server));

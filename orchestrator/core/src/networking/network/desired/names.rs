@@ -56,9 +56,10 @@ impl View<'_> {
                     .collect(),
                 EndpointMode::Vip => virtual_addresses(service, network),
             };
+            let has_aliases = !self.yields_aliases(&service.spec, vni);
             let aliases = aliases
                 .iter()
-                .filter(|alias| !is_name_of_first_replica(service, alias));
+                .filter(|alias| has_aliases && !is_name_of_first_replica(service, alias));
             for name in iter::once(&service.spec.name).chain(aliases) {
                 if audience == Audience::Everyone
                     && self.is_withheld(&service.spec.labels, vni, name)
@@ -74,6 +75,17 @@ impl View<'_> {
                 self.add_name(vni, &format!("tasks.{name}"), &of_tasks);
             }
         }
+    }
+
+    /// A project switches its service off with `replicas: 0` to use a namesake on a shared network.
+    /// As under Compose, the service then has no aliases on the project's own networks.
+    pub(super) fn yields_aliases(&self, spec: &ServiceSpec, vni: Vni) -> bool {
+        if spec.replicas() != Some(0) || !spec.is_of_project() {
+            return false;
+        }
+        let project = stack_of(&spec.labels).unwrap_or_default();
+        let mut own = self.state.stack_networks(project);
+        own.any(|network| network.vni == vni)
     }
 
     /// A copy has the aliases and host names of its source. So on a network that it shares, others

@@ -2,12 +2,14 @@
 //!
 //! Branches have the same service names, and on a shared network each name leads to all of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_project::labels::PROJECT;
 
+use super::links::{SEPARATOR, names_key, with_links};
 use super::names::Audience;
 use super::{View, serving_tasks};
+use crate::base::ids::NetworkId;
 use crate::base::scope::Unit;
 use crate::networking::network::{DesiredNetwork, Names};
 use crate::objects::task::TaskOwner;
@@ -22,9 +24,10 @@ impl View<'_> {
         let mut tasks = Vec::from_iter(self.tasks.iter().filter(|task| task.holds_addresses()));
         tasks.sort_by_key(|task| task.is_wanted());
         for task in tasks {
+            let key = project_of_task(task).map(|project| names_key(project, &task.spec));
             for address in self.addresses(task) {
-                match project_of_task(task) {
-                    Some(project) => self.out.task_projects.insert(address, project.to_owned()),
+                match &key {
+                    Some(key) => self.out.task_projects.insert(address, key.clone()),
                     None => self.out.task_projects.remove(&address),
                 };
             }
@@ -51,10 +54,30 @@ fn specs(input: &PlanInput) -> impl Iterator<Item = &ServiceSpec> {
 /// Sets or removes the names of a project.
 pub(super) fn set(out: &mut DesiredNetwork, state: &State, project: &str) {
     let names = names(state, project);
-    if names.is_empty() {
-        out.project_names.remove(project);
-    } else if out.project_names.get(project) != Some(&names) {
-        out.project_names.insert(project.to_owned(), names);
+    let view = View::without_objects(state);
+    let mut wanted = BTreeMap::from([(project.to_owned(), names.clone())]);
+    let services = state.stack_services(project);
+    for service in services.filter(|service| service.spec.is_of_project()) {
+        // Tasks keep their links until an update has replaced them.
+        let tasks = state.tasks_of(Some(&service.id));
+        let specs = tasks.filter(|it| it.holds_addresses()).map(|it| &*it.spec);
+        for spec in specs.chain([&service.spec.task]) {
+            let entry = wanted.entry(names_key(project, spec));
+            entry.or_insert_with(|| with_links(&view, &names, spec));
+        }
+    }
+    wanted.retain(|_, names| !names.is_empty());
+    let keys = out.project_names.range(project.to_owned()..);
+    let own = keys.take_while(|(key, _)| key.split(SEPARATOR).next() == Some(project));
+    for key in Vec::from_iter(own.map(|(key, _)| key.clone())) {
+        if !wanted.contains_key(&key) {
+            out.project_names.remove(&key);
+        }
+    }
+    for (key, names) in wanted {
+        if out.project_names.get(&key) != Some(&names) {
+            out.project_names.insert(key, names);
+        }
     }
 }
 
@@ -87,7 +110,8 @@ fn names(state: &State, project: &str) -> Names {
 }
 
 /// A failed `up`, or a `run`, leaves services of the files uncreated. Their networks are unknown,
-/// so their names lead nowhere on all those of the project.
+/// so their names lead nowhere on all those of the project. A removed service keeps its names only
+/// on the shared networks that it was on, where they would lead to its counterpart in a branch.
 fn reserve_missing_services(view: &mut View<'_>, project: &str) {
     let Some(stack) = view.state.stack_by_name(project) else {
         return;
@@ -99,10 +123,16 @@ fn reserve_missing_services(view: &mut View<'_>, project: &str) {
     let existing = services.flat_map(|service| view.names_of_service(&service.spec));
     let known = view.out.names.keys().cloned().chain(existing);
     let known = BTreeSet::from_iter(known.map(|(_, name)| name));
-    let (declared, prefix) = (stack.record.declared.iter(), format!("{project}_"));
-    for short in declared.filter_map(|name| Some(name.strip_prefix(&prefix)?.to_lowercase())) {
-        if known.contains(&short) {
+    let prefix = format!("{project}_");
+    for name in &stack.record.declared {
+        let short = name.strip_prefix(&prefix).map(str::to_lowercase);
+        let Some(short) = short.filter(|short| !known.contains(short)) else {
             continue;
+        };
+        let mut networks = networks.clone();
+        if let Some(former) = stack.record.vacated.get(name) {
+            let ids = former.iter().filter_map(|id| NetworkId::parse(id).ok());
+            networks = &networks & &ids.filter_map(|id| view.vni(&id)).collect();
         }
         for vni in &networks {
             for name in [short.clone(), format!("tasks.{short}")] {
@@ -121,6 +151,9 @@ fn add_short_name(view: &mut View<'_>, spec: &ServiceSpec) {
         let Some(vni) = view.vni(&config.target) else {
             continue;
         };
+        if view.yields_aliases(spec, vni) {
+            continue;
+        }
         for prefix in ["", "tasks."] {
             let key = |name: &str| (vni, format!("{prefix}{name}").to_lowercase());
             let names = &mut view.out.names;
@@ -155,7 +188,9 @@ pub(super) fn changed<'a>(
     let planned = inputs.into_iter().flat_map(|input| specs(input));
     projects.extend(planned.filter_map(project_of));
     for change in state.changed_stacks(before) {
-        if !change.is_alike(|old, new| old.record.declared == new.record.declared) {
+        if !change.is_alike(|old, new| {
+            old.record.declared == new.record.declared && old.record.vacated == new.record.vacated
+        }) {
             projects.extend(change.new.or(change.old).map(|stack| stack.name.as_str()));
         }
     }

@@ -193,3 +193,64 @@ fn copy_answers_others_on_a_shared_network_only_to_names_with_its_project() {
         assert_eq!(scene.resolve(&client, name), of_copy, "{name}");
     }
 }
+
+fn with_link(mut spec: ServiceSpec, link: &str) -> ServiceSpec {
+    for config in &mut spec.task.networks {
+        let options = &mut config.driver_options;
+        options.insert("orch.links".to_owned(), link.to_owned());
+    }
+    spec
+}
+
+#[test]
+fn alias_of_a_link_wins_only_in_the_tasks_that_declare_it() {
+    let mut scene = Scene::new(Bench::with_nodes(2));
+    let (shared, front) = (scene.shared.clone(), scene.bench.network("front", None));
+    let [db, app] = ["a_db", "a_app"].map(|it| scene.deploy(of_project(it, &[&front, &shared])));
+    let testdb = scene.deploy(of_project("a_testdb", &[&shared]));
+    let spec = with_link(of_project("a_tests", &[&front, &shared]), "a_testdb:db");
+    let tests = scene.deploy(spec);
+    assert_eq!(scene.resolve(&tests, "db"), scene.vips(&testdb, &shared));
+    assert_eq!(scene.resolve(&tests, "app"), scene.vips(&app, &front));
+    assert_eq!(scene.resolve(&app, "db"), scene.vips(&db, &front));
+
+    let removal = scene.bench.write(|tx| control::remove_service(tx, &testdb));
+    removal.unwrap();
+    assert_eq!(scene.resolve(&tests, "db"), BTreeSet::new());
+    let removal = scene.bench.write(|tx| control::remove_service(tx, &tests));
+    removal.unwrap();
+    assert_eq!(Vec::from_iter(scene.desired().project_names.keys()), ["a"]);
+}
+
+#[test]
+fn service_that_is_switched_off_or_removed_does_not_hide_a_shared_one() {
+    let mut scene = Scene::new(Bench::with_nodes(1));
+    let mut own = crate::testing::fixture::network_spec("app", None);
+    own.labels.insert(STACK.to_owned(), "app".to_owned());
+    let own = scene.bench.write(|tx| control::create_network(tx, own));
+    let (own, shared) = (own.unwrap(), scene.shared.clone());
+    let web = scene.deploy(of_project("app_web", &[&own, &shared]));
+    let [redis, mq] = ["app_redis", "app_mq"].map(|it| scene.deploy(of_project(it, &[&own])));
+    let api = scene.deploy(of_project("app_api", &[&own, &shared]));
+    let [other_redis, other_mq, _] =
+        ["b_redis", "b_mq", "b_api"].map(|it| scene.deploy(of_project(it, &[&shared])));
+    let mut stack = control::stack::current_stack(&scene.bench.state, "app");
+    stack.record.declared = ["app_mq", "app_api"].map(str::to_owned).into();
+    scene.bench.change(|tx| tx.put(stack));
+
+    scene.bench.scale(&redis, 0);
+    assert_eq!(
+        scene.resolve(&web, "redis"),
+        scene.vips(&other_redis, &shared)
+    );
+    for id in [&mq, &api] {
+        scene
+            .bench
+            .write(|tx| control::remove_service(tx, id))
+            .unwrap();
+    }
+    for name in ["mq", "mq.shared"] {
+        assert_eq!(scene.resolve(&web, name), scene.vips(&other_mq, &shared));
+    }
+    assert_eq!(scene.resolve(&web, "api"), BTreeSet::new());
+}
