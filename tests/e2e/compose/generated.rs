@@ -3,6 +3,7 @@
 //!
 //! `ORCH_COMPOSE_SEEDS` replaces the further seeds, separated by commas.
 
+mod links;
 mod order;
 
 use std::fs;
@@ -134,6 +135,7 @@ observe() {
             cat /proc/sys/net/core/somaxconn; grep /dev/shm /proc/mounts | grep -o "size=[0-9]*"
             cat /proc/sys/kernel/domainname
             hostname | grep host; grep gateway /etc/hosts; grep -s . /mnt/*/* /run/secrets/*
+            [ ! -d /run/secrets ] || stat -c "%a %u" /run/secrets/*
             ip -o address | grep -o 172.29.98.254/24
             for other; do
                 until nslookup -type=a $other. | grep -q ^Name; do sleep 0.1; done; echo "finds $other"
@@ -220,11 +222,13 @@ fn story(random: &mut StdRng, variety: Variety) -> String {
 
 fn write_project(directory: &Path, seed: u64, variety: Variety) -> Result<()> {
     let random = &mut StdRng::seed_from_u64(seed);
+    let (mut file, mut story) = (compose_file(random, variety), story(random, variety));
+    links::add(random, &mut file, &mut story);
     write_files(
         directory,
         &[
-            ("compose.yaml", &compose_file(random, variety)),
-            ("story.sh", &story(random, variety)),
+            ("compose.yaml", &file),
+            ("story.sh", &story),
             ("vars.env", "FROM_FILE='a b'\n"),
             ("password", "secret\n"),
             ("conf/setting", "first\n"),

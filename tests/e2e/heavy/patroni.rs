@@ -125,7 +125,8 @@ fn with_stack(kind: Kind, play: impl FnOnce(&Scene<'_>) -> Result<()>) -> Result
             project,
         };
         let deployed = scene.run(
-            "cp ../replicated/* .; echo one >postgres.password; echo 2: two >patroni.password
+            "cp ../replicated/* .
+             (umask 077; echo one >postgres.password; echo 2: two >patroni.password)
              orchctl node update --label-add spare=true n1
              orchctl compose up --wait",
         );

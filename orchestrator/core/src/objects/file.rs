@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub use orch_common::CONTAINER_USER;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -117,15 +118,20 @@ pub struct FileMount {
     pub source: String,
     /// The file's path: absolute, or relative to the usual folder of its kind.
     pub target: String,
-    /// Its owner.
+    /// Its owner, or [`CONTAINER_USER`].
     pub uid: u32,
-    /// Its group.
+    /// Its group, or [`CONTAINER_USER`].
     pub gid: u32,
     /// Its permissions.
     pub mode: u32,
 }
 
 impl FileMount {
+    /// Whether its owner or group is known only once the container exists.
+    pub fn depends_on_user(&self) -> bool {
+        self.uid == CONTAINER_USER || self.gid == CONTAINER_USER
+    }
+
     /// Where it is in the container.
     pub fn path(&self) -> String {
         match self.kind {

@@ -264,6 +264,9 @@ impl Executor {
         self.artifacts.place_files(id, &task.spec.container).await?;
         // A reboot has removed the directory.
         self.proxy_mount(task)?;
+        self.engine
+            .give_files(id, &task.spec.container.files)
+            .await?;
         self.engine.start_container(id).await?;
         if engine_rules::are_in(task) {
             let started = vec![id.to_owned()];

@@ -29,6 +29,7 @@ mod shells;
 mod stop;
 mod swarm;
 mod transport;
+mod user;
 mod values;
 mod volume;
 mod waking;

@@ -8,31 +8,30 @@ use serde_json::json;
 
 use super::directory::Directory;
 use super::mounts::{Mount, Source, normalized};
+use super::permissions::Permissions;
 use super::{Project, items, take, text};
 
 /// The smallest size that is too large for a config.
 const SIZE_LIMIT: u64 = 1000 * 1024;
 
-/// What a config's `file` is on this machine.
+/// What the `file` of a config or secret is on this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigFile {
-    /// A file that fits into a config, or one that cannot be read.
+    /// A file that cannot be read.
     Plain,
-    /// The same, but executable.
-    Executable,
+    /// A file that fits into a config.
+    Readable(Permissions),
     /// A directory or a larger file.
     TooLarge,
 }
 
-impl From<std::fs::Metadata> for ConfigFile {
-    fn from(metadata: std::fs::Metadata) -> Self {
-        use std::os::unix::fs::PermissionsExt as _;
-        if metadata.is_dir() || metadata.len() >= SIZE_LIMIT {
-            Self::TooLarge
-        } else if metadata.permissions().mode() & 0o100 != 0 {
-            Self::Executable
-        } else {
-            Self::Plain
+impl ConfigFile {
+    /// Looks at a file of the project in the directory `checkout`.
+    pub fn at(path: &Path, checkout: &Path) -> Self {
+        match (path.metadata(), checkout.metadata()) {
+            (Ok(file), _) if file.is_dir() || file.len() >= SIZE_LIMIT => Self::TooLarge,
+            (Ok(file), Ok(checkout)) => Self::Readable(Permissions::of(&file, &checkout)),
+            (Err(_), _) | (_, Err(_)) => Self::Plain,
         }
     }
 }
@@ -48,32 +47,28 @@ impl Project {
         };
         for service in self.services.values_mut() {
             let mut kept = Vec::new();
-            for mut config in items(&take(&mut service.keys, "configs")).cloned() {
+            for config in items(&take(&mut service.keys, "configs")).cloned() {
                 let name = text(&config["source"]).to_owned();
                 let file = declared[&name]["file"].as_str().map(Path::new);
-                match file.map(|file| (file, inspect(file))) {
-                    Some((file, ConfigFile::TooLarge)) => {
-                        let key = normalized(written_file(written, &name).unwrap_or(file));
-                        let directory = self.directories.entry(key.clone());
-                        directory
-                            .or_insert_with(|| Directory::at(file.to_owned()))
-                            .must_exist = true;
-                        let target = config["target"].as_str().unwrap_or(&name);
-                        let target = Path::new("/").join(target).display().to_string();
-                        service.mounts.push(Mount {
-                            source: Source::Directory(key),
-                            keys: json!({"type": "bind", "source": file, "target": target}),
-                            target,
-                            read_only: true,
-                            subpath: None,
-                            is_given: false,
-                        });
-                        continue;
-                    }
-                    Some((_, ConfigFile::Executable)) if config["mode"].is_null() => {
-                        config["mode"] = json!("0755");
-                    }
-                    Some(_) | None => {}
+                if let Some(file) = file
+                    && inspect(file) == ConfigFile::TooLarge
+                {
+                    let key = normalized(written_file(written, &name).unwrap_or(file));
+                    let directory = self.directories.entry(key.clone());
+                    directory
+                        .or_insert_with(|| Directory::at(file.to_owned()))
+                        .must_exist = true;
+                    let target = config["target"].as_str().unwrap_or(&name);
+                    let target = Path::new("/").join(target).display().to_string();
+                    service.mounts.push(Mount {
+                        source: Source::Directory(key),
+                        keys: json!({"type": "bind", "source": file, "target": target}),
+                        target,
+                        read_only: true,
+                        subpath: None,
+                        is_given: false,
+                    });
+                    continue;
                 }
                 kept.push(config);
             }

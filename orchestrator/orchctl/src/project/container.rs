@@ -2,13 +2,14 @@
 //! differently than a stack does.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use orch_common::hook::Hook;
 use orch_common::labels::container::{CPU_SHARES, DOMAIN_NAME, POST_START, PRE_STOP, RUNTIME};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Service, entries, take, text};
+use super::{Project, Service, entries, take, text};
 
 /// The runtime that every engine has.
 const DEFAULT_RUNTIME: &str = "runc";
@@ -129,4 +130,22 @@ fn variable(name: &str, value: Option<&str>) -> String {
 fn integer(value: &Value) -> Option<i64> {
     let number = value.as_i64().or_else(|| text(value).parse().ok());
     number.filter(|number| *number != 0)
+}
+
+impl Project {
+    /// Compose reads a seccomp profile from the project's `directory`, but prints its path as it is
+    /// written.
+    pub fn resolve_profiles(&mut self, directory: &Path) {
+        for service in self.services.values_mut() {
+            let options = service.keys.get_mut("security_opt");
+            for option in options.and_then(Value::as_array_mut).into_iter().flatten() {
+                let parts = option.as_str().and_then(|text| text.split_once([':', '=']));
+                if let Some(("seccomp", file)) = parts
+                    && !["builtin", "unconfined"].contains(&file)
+                {
+                    *option = format!("seccomp={}", directory.join(file).display()).into();
+                }
+            }
+        }
+    }
 }

@@ -51,7 +51,6 @@ const TUNING: &[&str] = &[
 ];
 /// Keys that Compose has applied, or that do not concern a container.
 const SPENT: &[&str] = &[
-    "attach",
     "develop",
     "env_file",
     "expose",
@@ -90,6 +89,7 @@ pub(super) fn read(project: &str, name: &str, mut keys: Value) -> Service {
         ),
         has_image_key: image.is_string(),
         is_built,
+        hides_logs: take(&mut keys, "attach") == false,
         lowest_port: lowest_port(&keys),
         exposed: exposed(&keys).collect(),
         keys,

@@ -29,6 +29,7 @@ mod nested;
 mod network;
 pub mod one_off;
 pub mod outline;
+mod permissions;
 mod placement;
 mod ports;
 pub mod protection;
@@ -90,6 +91,7 @@ pub struct Project {
     protection: BTreeMap<protection::Setting, String>,
     /// The top-level `networks`, `volumes`, `secrets` and `configs`.
     sections: Map<String, Value>,
+    permissions: permissions::LocalPermissions,
     warnings: Vec<String>,
     /// Why none of its services can be deployed.
     refusals: Vec<String>,
@@ -104,6 +106,8 @@ pub struct Service {
     pub has_image_key: bool,
     /// Whether Compose can build that.
     pub is_built: bool,
+    /// Whether an attached `up` leaves its logs out.
+    pub hides_logs: bool,
     /// When the image is pulled or built.
     pub pull_policy: PullPolicy,
     /// `OS/ARCHITECTURE`, or empty.
@@ -119,6 +123,7 @@ pub struct Service {
     port_ranges: Vec<ports::PortRange>,
     /// The names under which it finds itself.
     own_names: Vec<String>,
+    container_name: Option<String>,
     /// `PROJECT-SERVICE`, unless its container has another name.
     replica_name: Option<String>,
     /// Whether the project's own proxy looks for it among the containers of its node.
@@ -193,6 +198,7 @@ impl Project {
             unmounted_moves: BTreeMap::new(),
             protection: BTreeMap::new(),
             sections: Map::new(),
+            permissions: BTreeMap::new(),
             moved_subpaths: BTreeSet::new(),
             warnings: Vec::new(),
             refusals: Vec::new(),
@@ -213,6 +219,7 @@ impl Project {
             );
         }
         project.translate_configs(written, inspect);
+        project.read_permissions(inspect);
         project.share_namespaces();
         project.inherit_mounts();
         project.unify_spellings();
@@ -262,9 +269,13 @@ impl Project {
             });
             lines.collect()
         };
-        match [self.refusals.clone(), all(|service| &service.refusals)]
-            .concat()
-            .join("\n")
+        match [
+            self.refusals.clone(),
+            self.shared_container_names(selected),
+            all(|service| &service.refusals),
+        ]
+        .concat()
+        .join("\n")
         {
             refusals if refusals.is_empty() => {
                 Ok([self.warnings.clone(), all(|service| &service.warnings)].concat())
@@ -306,6 +317,7 @@ impl Project {
             keys["volumes"] = self.write_mounts(name, plan, &mut root["volumes"])?;
             placements[name].write(&mut keys["deploy"]);
             self.write_routes(name, plan, &mut keys);
+            self.write_permissions(&mut keys);
             ports::write_addresses(&mut keys);
             container::keep_unset_variables(&mut keys);
             volumes::move_by_default(&mut keys);

@@ -27,14 +27,12 @@ pub(super) struct Content<'a> {
 }
 
 impl<'a> Content<'a> {
-    pub fn new(
-        data: Cow<'a, [u8]>,
-        &FileMount { uid, gid, mode, .. }: &FileMount,
-        task: &TaskId,
-    ) -> Self {
+    pub fn new(data: Cow<'a, [u8]>, file: &FileMount, task: &TaskId) -> Self {
         let hash = orch_content::Digest(Sha256::digest(&data).into()).hex();
+        let &FileMount { uid, gid, mode, .. } = file;
         let is_script = mode & 0o111 != 0;
-        let owner = match is_script {
+        // Another task of the service may run as another user.
+        let owner = match is_script || file.depends_on_user() {
             true => format!("-{task}"),
             false => String::new(),
         };

@@ -18,6 +18,7 @@ mod kept_data;
 mod namespaces;
 mod nested;
 mod one_off;
+mod own_files;
 mod protection;
 mod routes;
 
@@ -48,14 +49,21 @@ fn facts(number: u8) -> Facts<'static> {
     }
 }
 
+fn own_file(mode: u32) -> ConfigFile {
+    let (uid, gid) = (orch_common::CONTAINER_USER, orch_common::CONTAINER_USER);
+    ConfigFile::Readable(super::permissions::Permissions { mode, uid, gid })
+}
+
 /// A project of services as Compose prints them, in the directory `/p`.
 fn project(services: &Value, extension: &Value) -> Result<Project> {
     let volumes = json!({"a": {"name": "p_a"}, "b": {"name": "p_b"}, "bound": {"name": "p_bound", "driver_opts": {"device": "/srv"}}});
     let mut config =
         json!({"name": "p", "services": services, "volumes": volumes, "x-orch": extension});
     config["secrets"] = json!({"unset": {"environment": "UNSET"}});
+    config["secrets"]["key"] = json!({"file": "./key", "name": "p_key"});
     config["configs"] = json!({
-        "plain": {"file": "./plain"}, "script": {"file": "./script"}, "large": {"file": "./large"},
+        "plain": {"file": "./plain"}, "large": {"file": "./large"},
+        "script": {"file": "./script", "name": "p_script"},
     });
     for service in config["services"].as_object_mut().unwrap().values_mut() {
         service["image"] = json!(service["image"].as_str().unwrap_or("x"));
@@ -67,7 +75,8 @@ fn project(services: &Value, extension: &Value) -> Result<Project> {
     })?;
     let resolved = text.replace("\"./", "\"/p/").replace("\"../", "\"/");
     let inspect = |path: &Path| match path.to_str() {
-        Some("/p/script") => ConfigFile::Executable,
+        Some("/p/script") => own_file(0o755),
+        Some("/p/key") => own_file(0o600),
         Some("/p/large") => ConfigFile::TooLarge,
         _ => ConfigFile::Plain,
     };

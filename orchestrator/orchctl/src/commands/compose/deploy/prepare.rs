@@ -106,6 +106,7 @@ impl<'a> Survey<'a> {
             branch::prepare(&cluster.client, args, &stored, project, &mut deployed).await?;
         let flagged = project.with_stored_flags(&deployed.services, &stored.record);
         project.set_protection_flags(&args.protection, &flagged, &deployed.flags);
+        project.keep_permissions(&deployed.services);
         problems.extend(deployed.missing_volumes(project));
         adapt_to_cluster(cluster, project, args, &flagged).await?;
         let orphans = Orphans::find(tool, project, &deployed, orphan_handling(args, purpose))?;
