@@ -66,6 +66,18 @@ impl EnvFiles {
             let words = format!("a \"$\" in the value of {} {what}: {HINT}", entry.name);
             Node::null(entry.place.clone()).fault(words)
         };
+        if interpolation.is_full {
+            let words = format!(
+                "the variables expand to more than {} MiB with {}: check for values that repeat \
+                 each other",
+                interpolate::MAX_BYTES >> 20,
+                entry.name
+            );
+            return Err(Diagnostic {
+                is_explosive: true,
+                ..Node::null(entry.place.clone()).fault(words)
+            });
+        }
         if !is_complete {
             let warning = say("refers to an unset variable, which defaults to an empty string");
             self.warnings.push(warning);

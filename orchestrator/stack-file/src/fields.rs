@@ -54,6 +54,7 @@ impl<'a> Fields<'a> {
         Diagnostic {
             place: self.place.clone(),
             words: format!("{} {words}", self.path),
+            is_explosive: false,
         }
     }
 
@@ -66,6 +67,7 @@ impl<'a> Fields<'a> {
                 .map_or(self.place, |node| &node.place)
                 .clone(),
             words: format!("{} {words}", self.path_of(key)),
+            is_explosive: false,
         }
     }
 

@@ -18,6 +18,8 @@ pub(crate) struct Interpolation<'a> {
     pub(crate) unset: BTreeMap<String, Place>,
     /// Bytes that values may still add.
     pub(crate) room: usize,
+    /// Whether a value has needed more than that.
+    pub(crate) is_full: bool,
 }
 
 impl<'a> Interpolation<'a> {
@@ -26,6 +28,7 @@ impl<'a> Interpolation<'a> {
             variables,
             unset: BTreeMap::new(),
             room: MAX_BYTES,
+            is_full: false,
         }
     }
 
@@ -126,6 +129,7 @@ impl<'a> Interpolation<'a> {
         let value = (self.variables)(name);
         let length = value.as_ref().map_or(0, String::len);
         let room = self.room.checked_sub(length);
+        self.is_full |= room.is_none();
         self.room = room.ok_or("the interpolated values are too long")?;
         Ok(value)
     }

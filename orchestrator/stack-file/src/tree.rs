@@ -29,6 +29,8 @@ pub struct Diagnostic {
     pub place: Place,
     /// What is wrong, and what the user can do.
     pub words: String,
+    /// Whether the input expands to more data than any reader should accept.
+    pub is_explosive: bool,
 }
 
 /// Limit for the bytes of a key: YAML requires a `?` before long ones.
@@ -190,6 +192,7 @@ impl Node {
         Diagnostic {
             place: self.place.clone(),
             words: words.into(),
+            is_explosive: false,
         }
     }
 }

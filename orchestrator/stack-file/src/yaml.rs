@@ -334,7 +334,10 @@ impl<'a, 'e, P: Iterator<Item = Parsed<'e>>> Loader<'a, P> {
         self.memory = self.memory.saturating_add(more);
         if self.memory > MAX_MEMORY {
             let words = "the file expands to too much data: check for nested aliases";
-            return Err(self.fault(span, words));
+            return Err(Diagnostic {
+                is_explosive: true,
+                ..self.fault(span, words)
+            });
         }
         Ok(())
     }

@@ -5,9 +5,11 @@ mod cluster;
 mod container;
 mod file;
 mod fixed_address;
+mod link;
 mod namespaces;
 mod network;
 mod service;
+mod size;
 #[cfg(test)]
 mod tests;
 

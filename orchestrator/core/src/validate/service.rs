@@ -39,6 +39,8 @@ pub fn service_spec(spec: &ServiceSpec) -> Verdict {
     without_network(spec)?;
     mode(spec)?;
     super::fixed_address::check(spec)?;
+    super::link::check(spec)?;
+    super::size::check(spec)?;
     if let Some(update) = &spec.update {
         if spec.mode.is_job() {
             return invalid("a job cannot have an update config: an update reruns the whole job");

@@ -1,7 +1,5 @@
 //! `secret ...` and `config ...`
 
-use std::io::Read as _;
-
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +9,7 @@ use orch_api_types::orch::Replaced;
 use serde_json::{Map, Value, json};
 
 use super::{each, fields, filters, inspect::inspect, volume, warn};
+use crate::input;
 use crate::{
     args::{FileCommand, FileCreate, FileUpdate, ListFlags},
     client::{Client, Error, decode, segment},
@@ -141,12 +140,11 @@ fn one(path: &str, known: &Value, verb: &str) -> String {
 }
 
 fn read(file: &str) -> std::io::Result<Vec<u8>> {
-    if file != "-" {
-        return std::fs::read(file);
-    }
-    let mut data = Vec::new();
-    std::io::stdin().read_to_end(&mut data)?;
-    Ok(data)
+    let data = match file {
+        "-" => input::read_small(std::io::stdin()),
+        path => input::read_small_file(path.as_ref()),
+    };
+    data.map_err(input::with_stored_limits)
 }
 
 async fn list(client: &Client, path: &str, args: &ListFlags) -> Result<()> {

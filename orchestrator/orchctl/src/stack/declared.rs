@@ -298,7 +298,7 @@ fn content(fields: &mut Fields<'_>, project: &Project<'_>) -> Result<Vec<u8>, Di
     ];
     match sources {
         [Some(file), None, None] => {
-            let data = (project.read)(Path::new(file));
+            let data = (project.read)(Path::new(file)).map_err(crate::input::with_stored_limits);
             data.map_err(|error| {
                 fields.fault_in("file", format!("cannot be read: {file}: {error}"))
             })

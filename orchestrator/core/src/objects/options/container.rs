@@ -14,6 +14,7 @@ pub use orch_common::labels::container::{
 use super::hooks::{self, Hooks, Phase};
 use super::namespaces::{self, Namespaces};
 use super::runtime::{self, RuntimeOptions};
+use super::service::ServiceLabel;
 use super::{Errors, Labels, OptionError, Parse, http, options_of};
 use crate::objects::role::Role;
 
@@ -167,7 +168,7 @@ impl ContainerOptions {
             self.hooks.set(label, value)
         } else if runtime::LABELS.contains(&label) {
             self.runtime.set(label, value)
-        } else if label.starts_with(http::PREFIX) {
+        } else if label.starts_with(http::PREFIX) || ServiceLabel::of(label).is_some() {
             let label = label.to_owned();
             Err(OptionError::OfService { label })
         } else {
@@ -311,6 +312,8 @@ mod tests {
             assert!(parsed(EXPOSE, invalid).is_err(), "{invalid}");
         }
         assert!(parsed(HEALTH, "kill").is_err() && parsed(OWN_NAMES, "db:10.0.0.1").is_err());
+        let misplaced = parsed("orch.policy.to", "db").unwrap_err();
+        assert!(misplaced.contains("deploy.labels"), "{misplaced}");
         assert_eq!(parsed("app", "web"), Ok(ContainerOptions::default()));
         let wants = |value| parsed(SECURITY_OPT, value).unwrap().need_permission();
         assert!(!wants(

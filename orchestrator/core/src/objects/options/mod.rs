@@ -125,7 +125,7 @@ pub enum OptionError {
         /// What the labels of the port or group begin with.
         prefix: String,
     },
-    /// A route is among the labels of a container.
+    /// An option of a service is among the labels of a container.
     #[error("label {label} belongs to the service: use --label, or deploy.labels in a stack file")]
     OfService {
         /// The label's key.

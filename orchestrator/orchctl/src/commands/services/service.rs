@@ -88,7 +88,7 @@ pub fn read_env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>> {
     let mut env = Vec::new();
     for path in paths {
         let shown = path.display().to_string();
-        let bytes = std::fs::read(path);
+        let bytes = crate::input::read_small_file(path);
         let bytes = bytes.map_err(|error| anyhow::anyhow!("--env-file {shown}: {error}"))?;
         let text = orch_stack_file::text_of(Source {
             name: &shown,

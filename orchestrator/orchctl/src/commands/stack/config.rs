@@ -24,7 +24,7 @@ fn text(files: &ComposeFiles, interpolate: bool) -> Result<String> {
         name: "stack",
         profiles: &variables.profiles(files),
         variables: &|name| variables.get(name),
-        read: &|path: &Path| std::fs::read(path),
+        read: &crate::input::read_small_file,
     };
     stack::complete(&mut document, &project)?;
     // Values that are still variables cannot be checked.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
         name: &args.stack,
         profiles: &variables.profiles(&args.files),
         variables: &|name| variables.get(name),
-        read: &|path: &Path| std::fs::read(path),
+        read: &crate::input::read_small_file,
     };
     let stack = stack::read(&document, &project)?;
     let warnings = stack.warnings.iter().map(ToString::to_string);

@@ -136,7 +136,7 @@ impl Tool {
     }
 
     /// Where the relative paths of a project with these files begin.
-    fn base_directory(&self, files: &[PathBuf]) -> Result<PathBuf> {
+    pub(super) fn base_directory(&self, files: &[PathBuf]) -> Result<PathBuf> {
         let named = self.flags.project_directory.as_deref();
         let directory = named.or(files.first().and_then(|file| file.parent()));
         Ok(path::absolute(
@@ -246,7 +246,7 @@ fn load(files: &[PathBuf], directory: &Path, includes: &[Include], loaded: &mut 
 }
 
 fn parse(file: &Path) -> Option<Node> {
-    let bytes = &std::fs::read(file).ok()?;
+    let bytes = &crate::input::read_small_file(file).ok()?;
     orch_stack_file::parse(Source { name: "", bytes }).ok()
 }
 
