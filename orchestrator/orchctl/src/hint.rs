@@ -53,15 +53,13 @@ fn for_compose(verb: &str, command: &str, flag: &str) -> Option<String> {
         ("attach", ..) => "orchctl attach PROJECT_SERVICE",
         ("events", ..) => "orchctl events",
         ("pause" | "unpause", ..) => "stop and start",
-        ("push" | "publish" | "bridge" | "convert", ..) => {
+        ("publish" | "bridge" | "convert", ..) => {
             return Some(format!("Use: docker compose {verb}"));
         }
         ("commit" | "export", ..) => "cp SERVICE:PATH PATH",
         ("stats", ..) => "orchctl stats",
         ("volumes", ..) => "orchctl volume ls",
         ("watch", ..) | (_, "up", "--watch" | "-w") => "up -d --build, after each change",
-        (_, "up", "--no-start") => "create",
-        (_, "up" | "create", "--no-recreate") => "start",
         (_, "up", "--always-recreate-deps") => "up --force-recreate",
         (_, "up", "--attach" | "--no-attach" | "--timestamps" | "--no-log-prefix") => {
             "up -d, then logs -f"
@@ -127,10 +125,10 @@ mod tests {
             ),
             ("compose build --platform x", "Use: \"platform: OS/ARCH\""),
             ("compose watch", "Use: up -d --build"),
-            ("compose up --no-recreate", "Use: start"),
+            ("compose pause", "Use: stop and start"),
             (
-                "compose config --volumes",
-                "Use: docker compose config --volumes",
+                "compose config --images",
+                "Use: docker compose config --images",
             ),
             ("service exec shop sh", "Use: orchctl exec"),
             ("stack restart proxy", "stack: orchctl service restart"),

@@ -12,6 +12,8 @@ pub const SERVICE: &str = "com.docker.compose.service";
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 /// Label of such a service: the name from `run --name`.
 pub const RUN_NAME: &str = "orchctl.compose.run-name";
+/// Label of such a service: the leader removes it once its command has exited.
+pub const AUTO_REMOVE: &str = "orchctl.compose.auto-remove";
 /// Label of a service: its image as the file names it.
 pub const IMAGE: &str = "com.docker.stack.image";
 /// Label of a service: the ID of its image's content in the engine that it was pushed from.

@@ -18,3 +18,13 @@ fn running_and_stopped_tasks_are_inspected_as_under_docker_compose() -> Result<(
 fn create_wait_images_and_named_runs_behave_as_under_docker_compose() -> Result<()> {
     compare(&["installer"])
 }
+
+#[test]
+fn links_and_modes_of_files_behave_as_under_docker_compose() -> Result<()> {
+    compare(&["links"])
+}
+
+#[test]
+fn flags_of_scripts_behave_as_under_docker_compose_5() -> Result<()> {
+    compare(&["flags"])
+}

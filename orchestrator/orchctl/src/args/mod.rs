@@ -61,14 +61,15 @@ pub use node::{
 pub use notify::NotifyCommand;
 pub use plan::{Plan, PlanCommand, PlanService};
 pub use projects::compose::{
-    Compose, ComposeBuild, ComposeCommand, ComposeConfig, ComposeCreate, ComposeDown, ComposePull,
-    ComposeRun, ComposeUp, DataFrom, ProjectFlags, ProtectionFlags, Pull, RemovedImages,
+    Compose, ComposeCommand, ComposeCreate, ComposeDown, ComposeRun, ComposeUp, DataFrom,
+    ProjectFlags, ProtectionFlags, Pull, RemovedImages,
 };
 pub use projects::compose_data::{BackupsCommand, ComposeBackup, ComposeRestore};
 pub use projects::compose_deployed::{
     ComposeImages, ComposeLogs, ComposePort, ComposePs, ComposeRm, ComposeWait, DeployedCommand,
     ImagesFormat, Process, Scale, StopTimeout,
 };
+pub use projects::compose_local::{ComposeBuild, ComposeConfig, ComposePull, ComposePush};
 pub use projects::stack::{
     ComposeFiles, HistoryFlags, ResolveImage, RollbackTarget, StackCommand, StackDeploy,
     StackPrune, StackPs, StackVerb,

@@ -2,10 +2,11 @@
 //!
 //! Everything but the deadlines is stored, so a new leader continues. See docs/design/stacks.md.
 
+mod one_offs;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use orch_project::Names;
@@ -15,7 +16,7 @@ use orch_project::readiness::Failure;
 use orch_project::record::Removed;
 use orch_project::watch::Watch;
 
-use crate::base::ids::PlanId;
+use crate::base::ids::{PlanId, ServiceId};
 use crate::base::time::Timestamp;
 use crate::control::stack::history::{self, Monitoring};
 use crate::control::stack::{advance, changed_stacks, refresh};
@@ -42,6 +43,8 @@ pub(crate) struct PlanRunner {
     outdated: Names,
     /// The stacks whose plans may be able to go on.
     progressed: Names,
+    /// The one-off services that are to be removed.
+    finished: BTreeSet<ServiceId>,
     tick_at: Option<Timestamp>,
     sweep_at: Option<Timestamp>,
 }
@@ -50,6 +53,7 @@ impl PlanRunner {
     /// Call this after every commit, and when a term begins.
     pub(crate) fn committed(&mut self, before: &State, state: &State) {
         self.outdated.extend(changed_stacks(before, state));
+        self.finished.extend(one_offs::finished(before, state));
         if state.stacks().next().is_some() {
             self.sweep_at.get_or_insert_default();
         }
@@ -84,7 +88,7 @@ impl PlanRunner {
 
     /// When [`Self::review`] should be called.
     pub(crate) fn due(&self) -> Option<Timestamp> {
-        if !self.outdated.is_empty() || !self.progressed.is_empty() {
+        if !self.outdated.is_empty() || !self.progressed.is_empty() || !self.finished.is_empty() {
             return Some(Timestamp::default());
         }
         self.tick_at.into_iter().chain(self.sweep_at).min()
@@ -114,6 +118,9 @@ impl PlanRunner {
         for stored in plans {
             advance(tx, stored);
         }
+        for id in &self.finished {
+            one_offs::remove(tx, id);
+        }
         if is_sweep {
             sweep(tx);
             self.sweep_at = tx.stacks().next().map(|_| now + SWEEP_PERIOD);
@@ -122,6 +129,7 @@ impl PlanRunner {
         if tx.is_empty() {
             self.outdated.clear();
             self.progressed.clear();
+            self.finished.clear();
             self.watches
                 .retain(|(id, _), _| tx.plan_input(id).is_some());
             if is_tick {

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use orch_project::branch::{DataSource, Egress};
 
 use super::compose_deployed::{DeployedCommand, Process, Scale, StopTimeout};
+use super::compose_local::{ComposeBuild, ComposeConfig, ComposePull, ComposePush};
 use crate::args::networking::forward::ComposeForward;
 use crate::flags::PortSpec;
 
@@ -24,6 +25,9 @@ pub struct Compose {
     /// Accepted for compatibility: progress is plain unless it goes to a terminal
     #[arg(long, global = true, hide = true, value_name = "TYPE")]
     pub progress: Option<String>,
+    /// Accepted for compatibility: tasks have the cluster's names, with or without it
+    #[arg(long, global = true, hide = true)]
+    pub compatibility: bool,
     /// The verb.
     #[command(subcommand)]
     pub command: ComposeCommand,
@@ -64,7 +68,9 @@ pub enum ComposeCommand {
     Build(ComposeBuild),
     /// Pull images, which the next up deploys
     Pull(ComposePull),
-    /// Print the stack that the project becomes, and its warnings
+    /// Push built images to their registries
+    Push(ComposePush),
+    /// Check the project for a cluster, and print it as one Compose file
     Config(ComposeConfig),
     /// Forward the TCP ports in the project's files from this machine to its services
     Forward(ComposeForward),
@@ -143,9 +149,17 @@ pub struct ComposeUp {
     /// Also show the logs of the services that the named ones depend on
     #[arg(long, conflicts_with_all = ["detach", "wait"])]
     pub attach_dependencies: bool,
-    /// For `create`: whether new and changed services stay stopped.
-    #[arg(skip)]
+    /// Leave new and changed services stopped, as create does
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "wait", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"
+        ]
+    )]
     pub no_start: bool,
+    /// Keep the deployed services as they are, except for the number of their replicas
+    #[arg(long, conflicts_with_all = ["force_recreate", "renew_anon_volumes", "sync"])]
+    pub no_recreate: bool,
     /// Return the exit code of this service; implies --abort-on-container-exit
     #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait"])]
     pub exit_code_from: Option<String>,
@@ -218,6 +232,9 @@ pub struct ComposeCreate {
     /// Accepted for compatibility: a pull prints few lines
     #[arg(long, hide = true)]
     pub quiet_pull: bool,
+    /// Keep the deployed services as they are, except for the number of their replicas
+    #[arg(long, conflicts_with = "force_recreate")]
+    pub no_recreate: bool,
     /// Stop services even if their configuration and image have not changed
     #[arg(long)]
     pub force_recreate: bool,
@@ -247,6 +264,7 @@ impl From<ComposeCreate> for ComposeUp {
                 quiet_pull: args.quiet_pull,
             },
             no_build: args.no_build,
+            no_recreate: args.no_recreate,
             force_recreate: args.force_recreate,
             remove_orphans: args.remove_orphans,
             scale: args.scale,
@@ -330,66 +348,6 @@ pub enum RemovedImages {
     Local,
 }
 
-/// `compose pull`
-#[derive(Debug, Args)]
-pub struct ComposePull {
-    /// Pull what can be pulled, and succeed
-    #[arg(long)]
-    pub ignore_pull_failures: bool,
-    /// Also pull the images of the services that the named ones depend on
-    #[arg(long)]
-    pub include_deps: bool,
-    /// Skip the images that can be built
-    #[arg(long)]
-    pub ignore_buildable: bool,
-    /// Accepted for compatibility: a pull prints few lines
-    #[arg(short, long, hide = true)]
-    pub quiet: bool,
-    /// Services [default: all]
-    #[arg(value_name = "SERVICE")]
-    pub services: Vec<String>,
-}
-
-/// `compose config`
-#[derive(Debug, Args)]
-pub struct ComposeConfig {
-    /// Only validate the project
-    #[arg(short, long)]
-    pub quiet: bool,
-    /// Only print the names of services
-    #[arg(long = "services")]
-    pub only_services: bool,
-    /// Services [default: all]
-    #[arg(value_name = "SERVICE")]
-    pub services: Vec<String>,
-}
-
-/// `compose build`
-#[derive(Debug, Args)]
-pub struct ComposeBuild {
-    /// Set build-time variables
-    #[arg(long, value_name = "KEY=VALUE")]
-    pub build_arg: Vec<String>,
-    /// Accepted for compatibility: Docker Compose ignores it too
-    #[arg(long, hide = true)]
-    pub force_rm: bool,
-    /// Accepted for compatibility: images are always built in parallel
-    #[arg(long, hide = true)]
-    pub parallel: bool,
-    /// Do not use the build cache
-    #[arg(long)]
-    pub no_cache: bool,
-    /// Do not print the output of the build
-    #[arg(short, long)]
-    pub quiet: bool,
-    /// Always attempt to pull newer base images
-    #[arg(long)]
-    pub pull: bool,
-    /// Services [default: all]
-    #[arg(value_name = "SERVICE")]
-    pub services: Vec<String>,
-}
-
 /// `compose run`
 #[derive(Debug, Args)]
 pub struct ComposeRun {
@@ -397,7 +355,7 @@ pub struct ComposeRun {
     #[command(flatten)]
     pub start: StartFlags,
     /// Run in the background, and print the name of the one-off service
-    #[arg(short, long, conflicts_with = "rm")]
+    #[arg(short, long)]
     pub detach: bool,
     /// Publish a port
     #[arg(short, long, value_name = "PORT")]
@@ -414,6 +372,9 @@ pub struct ComposeRun {
     /// Override the entry point of the image
     #[arg(long, value_name = "COMMAND")]
     pub entrypoint: Option<String>,
+    /// Set the variables of a file
+    #[arg(long, value_name = "FILE")]
+    pub env_from_file: Vec<PathBuf>,
     /// Remove the one-off service when its command exits
     #[arg(long)]
     pub rm: bool,

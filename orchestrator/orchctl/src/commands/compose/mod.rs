@@ -17,7 +17,6 @@ mod tool;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
-use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
 
@@ -34,12 +33,12 @@ use crate::client::{self, Client, Endpoint};
 use crate::flags::EnvEntry;
 use crate::model::Service;
 use crate::output;
-use crate::project::{NO_NETWORK, Plan, Project, SERVICE, cluster_name};
+use crate::project::{NO_NETWORK, Plan, Project, SERVICE};
 use crate::stack::{self, Stack, full_name};
 use data::files::{Deployed, Files};
 use data::{backup, restore};
 use deploy::check::Problems;
-use observe::{forward, image_list, inspect, logs, wait};
+use observe::{forward, image_list, inspect, logs, one_offs, wait};
 pub(super) use plans::Interrupted;
 use removal::down;
 use target::Target;
@@ -60,7 +59,8 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
     match args.command {
         ComposeCommand::Config(args) => config(flags, &args),
         ComposeCommand::Version { short } => inspect::version(flags, short),
-        ComposeCommand::Up(up) => {
+        ComposeCommand::Up(mut up) => {
+            up.detach |= up.no_start;
             Box::pin(deploy::up::run(&connect()?, flags, &up, args.dry_run)).await
         }
         ComposeCommand::Down(down) => down::down(&connect()?, flags, &down, args.dry_run).await,
@@ -71,6 +71,7 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
         ComposeCommand::Run(args) => Box::pin(deploy::run::run(&connect()?, flags, &args)).await,
         ComposeCommand::Build(args) => deploy::build::build(&connect()?, flags, &args).await,
         ComposeCommand::Pull(args) => deploy::build::pull(&connect()?, flags, &args).await,
+        ComposeCommand::Push(args) => deploy::build::push(&connect()?, flags, &args).await,
         ComposeCommand::Forward(args) => forward::run(&connect()?, flags, &args).await,
         ComposeCommand::Ls { all, format, quiet } => {
             inspect::ls(&connect()?, all, format.as_deref(), quiet).await
@@ -112,10 +113,12 @@ async fn on_deployed(
         } => {
             let target = target(&[])?;
             target.assign(&mut process.env)?;
+            let task = one_offs::task_for_exec(cluster, &target.project, &process.words[0], index);
+            process.words[0] = task.await?;
             let exec = Exec {
                 detach,
                 privileged,
-                ..exec_of(&target.project, index, process)
+                ..exec_of(process)
             };
             exec::run(&cluster.client, &exec).await
         }
@@ -220,7 +223,7 @@ fn read_stack(project: &Project, document: &Document) -> Result<Stack> {
         profiles: &[],
         // Compose has resolved all that are set.
         variables: &|_| None,
-        read: &|path: &Path| std::fs::read(path),
+        read: &crate::input::read_small_file,
     };
     let mut stack = stack::read(document, &source).map_err(|fault| anyhow!(fault.words))?;
     // Whatever a stack would drop is an error here.
@@ -273,6 +276,9 @@ fn read_valid_part(
 
 fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
     let mut tool = Tool::find(flags)?;
+    if args.no_interpolate || args.only_volumes {
+        return print_merged(&tool, args);
+    }
     let mut project = tool.load(&args.services)?;
     let selected = project.select(&args.services, true)?;
     if args.only_services {
@@ -288,23 +294,28 @@ fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
         directories: files.shipments.clone(),
         ..Plan::default()
     };
-    // What is printed must not have the values of secrets.
-    let mut filled = project.clone();
-    tool.fill_files(&mut filled)?;
-    read_valid_part(&filled, &plan, &selected, &mut problems);
+    tool.fill_files(&mut project)?;
+    read_valid_part(&project, &plan, &selected, &mut problems);
     problems.finish(Ok(()))?;
     files.describe_data(&project, &directories, &[]);
-    let document = project.stack(&selected, &plan)?;
-    Ok(output::print(&if args.quiet {
-        String::new()
-    } else {
-        document.to_yaml()
-    })?)
+    print_merged(&tool, args)
 }
 
-fn exec_of(project: &str, index: Option<u64>, mut process: Process) -> Exec {
-    let replica = index.map(|index| format!(".{index}")).unwrap_or_default();
-    process.words[0] = cluster_name(project, &process.words[0]) + &replica;
+fn print_merged(tool: &Tool, args: &ComposeConfig) -> Result<()> {
+    if args.quiet && !args.no_interpolate {
+        return Ok(());
+    }
+    let mut words = vec!["--format", &args.format];
+    words.extend(args.quiet.then_some("--quiet"));
+    words.extend(args.no_interpolate.then_some("--no-interpolate"));
+    words.extend(args.only_services.then_some("--services"));
+    words.extend(args.only_volumes.then_some("--volumes"));
+    words.push("--");
+    words.extend(args.services.iter().map(String::as_str));
+    Ok(output::print(&tool.merged(&words)?)?)
+}
+
+fn exec_of(process: Process) -> Exec {
     Exec {
         detach: false,
         detach_keys: None,

@@ -1,6 +1,8 @@
 //! Runs Docker Compose, which loads and builds the project.
 
+mod on_engine;
 mod variables;
+mod vetting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -10,7 +12,6 @@ use std::sync::OnceLock;
 use std::{io, panic, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use orch_content::image::Platform;
 use orch_stack_file::Source;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use super::deploy::env_files::Environments;
 use crate::advice;
 use crate::args::ProjectFlags;
-use crate::client::{Endpoint, environment};
+use crate::client::environment;
 use crate::commands::fail_with;
 use crate::project::declared::Config;
 use crate::project::{ConfigFile, Project};
@@ -87,12 +88,14 @@ impl Tool {
             flags.file.iter().all(|file| file.as_os_str() != "-"),
             "the Compose file cannot come from standard input, because it is read more than once"
         );
-        Ok(Self {
+        let tool = Self {
             flags: flags.clone(),
             directory: None,
             default_file: None,
             missing_env_files: BTreeMap::new(),
-        })
+        };
+        tool.vet()?;
+        Ok(tool)
     }
 
     fn command(&self) -> Command {
@@ -140,7 +143,14 @@ impl Tool {
         }
         let output = output.context("cannot run Docker Compose")?;
         let messages = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{}", messages.trim_end());
+        match messages.trim_end() {
+            _ if output.status.success() => {}
+            "" => bail!(
+                "Docker Compose has failed to read the project ({})",
+                output.status
+            ),
+            messages => bail!("{messages}"),
+        }
         if shows_warnings && !messages.is_empty() {
             crate::output::diagnostic(messages.trim_end());
         }
@@ -148,12 +158,25 @@ impl Tool {
     }
 
     /// The same, but if an `env_file` is missing, all stay unread. The versions that lack the flag
-    /// for that need those files for their own commands too.
+    /// for that need those files for their own commands too. Services may also have the same
+    /// `container_name`, which `config --services` accepts although it checks all the rest.
     fn lenient_config(&self, args: &[&str], shows_warnings: bool) -> Result<Vec<u8>> {
-        self.config(args, shows_warnings).or_else(|error| {
-            let args = [&["--no-env-resolution"], args].concat();
-            self.config(&args, shows_warnings).or(Err(error))
+        let with = |flags: &[&str]| self.config(&[flags, args].concat(), shows_warnings);
+        with(&[]).or_else(|error| {
+            let lenient = with(&["--no-env-resolution"]).or_else(|_| {
+                self.config(&["--services"], false)?;
+                with(&["--no-consistency"])
+            });
+            lenient.or(Err(error))
         })
+    }
+
+    /// What `config` prints with these `args`. Paths stay relative to the project's directory,
+    /// because an absolute one would mean a path of the node.
+    pub fn merged(&self, args: &[&str]) -> Result<String> {
+        let args = [&["--no-path-resolution"], args].concat();
+        let output = self.in_project_directory()?.lenient_config(&args, false)?;
+        String::from_utf8(output).context(UNREADABLE)
     }
 
     fn json(&self, services: &[String], shows_warnings: bool) -> Result<Value> {
@@ -234,14 +257,19 @@ impl Tool {
             (config, bytes) = self.both_forms(false)?;
         }
         self.read_env_files(&mut config)?;
+        let checkout = self
+            .in_project_directory()?
+            .directory
+            .unwrap_or_else(|| ".".into());
         let mut project = Project::read(
             config,
             &orch_stack_file::parse(Source {
                 name: "the output of Docker Compose",
                 bytes: &bytes,
             })?,
-            &|path| std::fs::metadata(path).map_or(ConfigFile::Plain, ConfigFile::from),
+            &|path| ConfigFile::at(path, &checkout),
         )?;
+        project.resolve_profiles(&checkout);
         // A mistake in an inactive profile must not fail this command.
         if project.has_subnets()
             && let Ok(all) = self.with_all_profiles().json(&[], false)
@@ -324,67 +352,6 @@ impl Tool {
                 .map(str::to_owned)
                 .collect(),
         )
-    }
-
-    /// Builds the images of services with the engine at `endpoint`, by default for `platform`.
-    pub fn build(
-        &self,
-        endpoint: &Endpoint,
-        platform: Option<&Platform>,
-        flags: &[String],
-        services: &[&String],
-    ) -> Result<()> {
-        let mut command = self.command();
-        for variable in [
-            "DOCKER_CONTEXT",
-            "DOCKER_HOST",
-            "DOCKER_TLS",
-            "DOCKER_TLS_VERIFY",
-            "DOCKER_CERT_PATH",
-        ] {
-            command.env_remove(variable);
-        }
-        if let Some(platform) = platform {
-            command.env("DOCKER_DEFAULT_PLATFORM", platform.to_string());
-        }
-        let certificates = tempfile::tempdir()?;
-        match &endpoint.context {
-            Some(context) => command.env("DOCKER_CONTEXT", context),
-            None => command.env("DOCKER_HOST", endpoint.host.to_string()),
-        };
-        if let (Some(tls), None) = (&endpoint.tls, &endpoint.context) {
-            let identity = tls
-                .identity
-                .iter()
-                .flat_map(|(cert, key)| [("cert.pem", cert), ("key.pem", key)]);
-            for (name, file) in tls.ca.iter().map(|ca| ("ca.pem", ca)).chain(identity) {
-                std::os::unix::fs::symlink(
-                    std::path::absolute(file)?,
-                    certificates.path().join(name),
-                )?;
-            }
-            command.env("DOCKER_CERT_PATH", certificates.path());
-            command.env(
-                if tls.ca.is_some() {
-                    "DOCKER_TLS_VERIFY"
-                } else {
-                    "DOCKER_TLS"
-                },
-                "1",
-            );
-        }
-        let status = command
-            .arg("build")
-            .args(flags)
-            .arg("--")
-            .args(services)
-            .stdout(io::stderr())
-            .status();
-        ensure!(
-            status.context("cannot run Docker Compose")?.success(),
-            "the build failed; nothing was deployed"
-        );
-        Ok(())
     }
 }
 

@@ -156,10 +156,14 @@ impl Replica<'_> {
         (row, container.labels.clone())
     }
 
-    /// Whether `ps --status` selects it by this word. For Docker, all that have ended have exited.
+    /// Whether `ps --status` selects it by this word. `complete` and `failed` tell apart the tasks
+    /// that have exited.
     pub fn has_state(&self, wanted: &str, now: Timestamp) -> bool {
         let (state, _) = self.state_and_status(now);
-        state == wanted || (wanted == "exited" && ["complete", "failed"].contains(&state))
+        let has_ended_so = self.task.is_some_and(|task| task.status.state == wanted);
+        state == wanted
+            || (state == "exited" && has_ended_so)
+            || (state, wanted) == ("failed", "exited")
     }
 
     fn state_and_status(&self, now: Timestamp) -> (&str, String) {
@@ -225,8 +229,7 @@ fn state_and_status<'a>(task: &'a Task, node: Option<&Node>, now: Timestamp) -> 
     let exited = |code| format!("Exited ({code}) {since} ago");
     match (task.status.state.as_str(), &task.status.container_status) {
         _ if task.status.is_up() => ("running", format!("Up {since}{health}")),
-        ("shutdown", Some(container)) => ("exited", exited(container.exit_code)),
-        (state @ ("complete" | "failed"), Some(container)) => (state, exited(container.exit_code)),
+        ("shutdown" | "complete" | "failed", Some(it)) => ("exited", exited(it.exit_code)),
         (state, _) if task.status.err.is_empty() => (state, state.to_owned()),
         (state, _) => (state, format!("{state}: {}", task_error(task))),
     }
@@ -302,6 +305,8 @@ mod tests {
             shown(Some(stopped)),
             json!(["shop_web.2", "shop", "exited", "", 137, []])
         );
+        let failed = json!({"State": "failed", "ContainerStatus": {"ExitCode": 2}});
+        assert_eq!(shown(Some(failed))[2], "exited");
         assert_eq!(
             shown(None),
             json!(["shop_web", "shop", "created", "", 0, []])

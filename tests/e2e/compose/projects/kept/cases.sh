@@ -113,9 +113,12 @@ proxy() {
     services "p: {image: traefik, volumes: [/var/run/docker.sock:/var/run/docker.sock]}," \
         "a: {$IDLE, expose: [81], labels: [traefik.enable=true]}," \
         "b: {$IDLE, ports: ['82:82'], labels: [traefik.tcp.services.own.loadbalancer.x=y]}"
-    compose config
+    docker tag busybox:1.35 traefik
+    compose create
+    orchctl service inspect proxy_a proxy_b >out
     said traefik.http.services.a-proxy.loadbalancer.server.port
     said traefik.tcp.services.own.loadbalancer.server.port; not_said services.b-proxy
+    compose down
 }
 
 tool() {

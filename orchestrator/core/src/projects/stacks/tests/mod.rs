@@ -9,6 +9,7 @@ mod events;
 mod history;
 mod migration;
 mod names;
+mod one_offs;
 mod overlaps;
 mod restores;
 mod sequences;

@@ -145,7 +145,17 @@ impl<'a> Attached<'a> {
         snapshot
             .tasks
             .retain(|task| !self.since.ended.contains(&task.id));
+        let is_hidden = |service: &Service| {
+            let declared = self
+                .project
+                .services
+                .get(self.project.name_of(&service.spec.name));
+            declared.is_some_and(|declared| declared.hides_logs)
+        };
         for task in &snapshot.tasks {
+            if snapshot.service_of(task).is_some_and(is_hidden) {
+                continue;
+            }
             logs.add_task(LogSource {
                 id: task.id.clone(),
                 slot: None,

@@ -1,11 +1,11 @@
-//! `compose build` and `compose pull`: they get images ready for the next `up`.
+//! `compose build`, `pull` and `push`.
 
 use std::collections::BTreeMap;
 
 use anyhow::Result;
 
 use crate::advice;
-use crate::args::{ComposeBuild, ComposePull, ProjectFlags};
+use crate::args::{ComposeBuild, ComposePull, ComposePush, ProjectFlags};
 use crate::commands::compose::Cluster;
 use crate::commands::compose::images::{self, Build, Images, Pulled, Wishes};
 use crate::commands::compose::tool::Tool;
@@ -18,6 +18,7 @@ pub async fn build(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeBuild)
     let mut passed = Vec::from_iter(variables.map(|variable| format!("--build-arg={variable}")));
     passed.extend(args.no_cache.then(|| "--no-cache".to_owned()));
     passed.extend(args.pull.then(|| "--pull".to_owned()));
+    passed.extend(args.push.then(|| "--push".to_owned()));
     passed.extend(args.quiet.then(|| "--quiet".to_owned()));
     let mut tool = Tool::find(flags)?;
     let project = tool.load_unchecked(&args.services)?;
@@ -38,6 +39,19 @@ pub async fn build(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeBuild)
         .await?;
     pulled.save(&cluster.client, &running).await?;
     image::await_copies(&cluster.client, &images.pushed).await
+}
+
+pub async fn push(cluster: &Cluster, flags: &ProjectFlags, args: &ComposePush) -> Result<()> {
+    let mut passed = Vec::from_iter(args.quiet.then(|| "--quiet".to_owned()));
+    passed.extend(
+        args.ignore_push_failures
+            .then(|| "--ignore-push-failures".to_owned()),
+    );
+    let mut tool = Tool::find(flags)?;
+    let project = tool.load_unchecked(&args.services)?;
+    let selected = project.select(&args.services, args.include_deps)?;
+    let images = Images::new(cluster, &project.name, Wishes::default()).await?;
+    images.publish(&tool, &passed, &Vec::from_iter(&selected))
 }
 
 pub async fn pull(cluster: &Cluster, flags: &ProjectFlags, args: &ComposePull) -> Result<()> {

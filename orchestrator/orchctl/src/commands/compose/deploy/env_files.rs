@@ -1,12 +1,35 @@
-//! Loads a project in which a service lacks its `env_file`.
+//! Reads the files of `run --env-from-file`, and loads a project in which a service lacks its
+//! `env_file`.
 //!
 //! Newer versions of Docker Compose read only the files of the services that they start, but their
 //! `config` reads all or none. So the other services get their variables from a second project.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, Result};
+use orch_stack_file::{EnvFiles, Source};
 use serde::{Deserialize, Serialize};
+
+use crate::client::environment;
+use crate::{input, output};
+
+/// The variables in these files, as `NAME=VALUE`.
+pub fn read_variables(files: &[PathBuf]) -> Result<Vec<String>> {
+    let mut read = EnvFiles::default();
+    for file in files {
+        let name = &file.display().to_string();
+        let bytes = &input::read_small_file(file).with_context(|| format!("cannot read {name}"))?;
+        read.read(Source { name, bytes }, &environment)?;
+    }
+    for warning in &read.warnings {
+        output::diagnostic(&warning.to_string());
+    }
+    let values = read.values.iter();
+    Ok(values
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect())
+}
 
 /// A project whose services have nothing but their variables.
 #[derive(Debug, Serialize, Deserialize)]

@@ -7,14 +7,15 @@ use orch_common::labels::address::{IPV4, IPV6};
 use orch_common::labels::container::{ATTACHED, OWN_NAMES, PRE_STOP, REPLICA_NAME};
 use orch_common::labels::sleep::AFTER;
 use orch_common::labels::volumes::POLICY;
-use orch_project::labels::RUN_NAME;
+use orch_project::labels::{AUTO_REMOVE, RUN_NAME};
 use orch_project::request::{Deployment, Verb};
 
+use super::env_files::read_variables;
 use super::prepare::Prepared;
 use super::task::until;
 use super::up;
 use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
-use crate::client::{Client, credentials, segment};
+use crate::client::{self, Client, credentials, segment};
 use crate::commands::compose::data::copy_back::CopyBack;
 use crate::commands::compose::data::given_path;
 use crate::commands::compose::tool::Tool;
@@ -22,7 +23,7 @@ use crate::commands::compose::{Cluster, has_terminal, plans};
 
 use crate::commands::{ports, task, warn};
 use crate::container_options::split_words;
-use crate::model::{Created, Service};
+use crate::model::{Created, Service, Task};
 use crate::output;
 use crate::project::{ANONYMOUS, Exposure, MAX_NAME, ONE_OFF, literal};
 use crate::shell::{self, End, Session, Signals};
@@ -35,6 +36,7 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
     if let Some(name) = &args.name {
         check_name(client, name).await?;
     }
+    let from_files = read_variables(&args.env_from_file)?;
     let (spec, prepared) = deploy_dependencies(cluster, flags, args).await?;
     let mut spec = one_off(spec, args)?;
     one_off_task(&mut spec.task_template, args)?;
@@ -44,7 +46,7 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
         args.process.env.clone(),
     );
     Tool::find(flags)?.assign(&prepared.project.name, &mut entries)?;
-    set_variables(container, &entries);
+    set_variables(container, &[from_files, entries].concat());
     let mut copy_back = CopyBack::new(&prepared, args, container);
     let mut signals = Signals::ending()?;
     let auth = credentials(&spec.task_template.container_spec.image)?;
@@ -58,7 +60,9 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
     let running = async {
         if args.detach {
             let name = args.name.as_ref().unwrap_or(&spec.name);
-            return detach(client, &created.id, name).await.map(|()| None);
+            return detach(client, &created.id, name, args.rm)
+                .await
+                .map(|()| None);
         }
         let attached = attach(client, &created.id, spec.task_template.container_spec.tty).await;
         match attached {
@@ -206,6 +210,10 @@ fn one_off(mut spec: ServiceSpec, args: &ComposeRun) -> Result<ServiceSpec> {
     spec.labels.insert(ONE_OFF.to_owned(), "True".to_owned());
     spec.labels
         .extend(args.name.clone().map(|name| (RUN_NAME.to_owned(), name)));
+    if args.detach && args.rm {
+        spec.labels
+            .insert(AUTO_REMOVE.to_owned(), "true".to_owned());
+    }
     spec.mode = Mode {
         replicated_job: Some(Job {
             max_concurrent: Some(1),
@@ -288,9 +296,19 @@ fn set_variables(container: &mut ContainerSpec, entries: &[String]) {
 }
 
 /// Prints the job's name when its task has started.
-async fn detach(client: &Client, job: &str, name: &str) -> Result<()> {
-    let status = until(client, job, |task| task.status.is_up()).await?.status;
-    ensure!(status.is_up() || status.has_run_and_ended(), status.err);
+async fn detach(client: &Client, job: &str, name: &str, is_removed: bool) -> Result<()> {
+    match until(client, job, |task| task.status.is_up()).await {
+        Ok(Task { status, .. }) => {
+            ensure!(status.is_up() || status.has_run_and_ended(), status.err)
+        }
+        // The leader removes the job only after its command has run.
+        Err(error)
+            if is_removed
+                && error
+                    .downcast_ref()
+                    .is_some_and(client::Error::is_not_found) => {}
+        Err(error) => return Err(error),
+    }
     output::release_stdout();
     Ok(output::line(name)?)
 }

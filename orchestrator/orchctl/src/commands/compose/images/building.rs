@@ -17,6 +17,14 @@ impl Images<'_> {
         }
     }
 
+    /// Pushes images from the engine that builds to their registries.
+    pub fn publish(&self, tool: &Tool, flags: &[String], services: &[&String]) -> Result<()> {
+        let engine = self.engines.first().context(
+            "pushing needs a Docker Engine on this machine: only operators use a manager's",
+        )?;
+        tool.push(&engine.endpoint, flags, services)
+    }
+
     pub(super) fn build(&self, tool: &Tool, services: &[&String]) -> Result<()> {
         if self.wishes.dry_run || services.is_empty() {
             return Ok(services
