@@ -47,7 +47,7 @@ impl Plan {
             (self.is_deployment() && newer.verb == Verb::Rollback) || newer.is_replacing();
         if is_undone || (!newer.takes_down() && self.steps.iter().any(deletes_data)) {
             return self.interrupt(Interruption::Superseded, |_| true);
-        } else if !self.takes_down() && !newer.takes_down() && !newer.is_deployment() {
+        } else if !self.takes_down() && !newer.takes_down() && !newer.has_new_specs() {
             // It brings no new version, so nothing would finish what it cancels.
             return;
         }
@@ -87,7 +87,11 @@ impl Plan {
 
     /// Whether it is a deployment with this service.
     pub fn deploys(&self, service: &str) -> bool {
-        self.is_deployment() && self.steps.iter().any(|step| step.name == service)
+        self.is_deployment() && self.services(|_| true).contains(service)
+    }
+
+    fn has_new_specs(&self) -> bool {
+        self.is_deployment() || self.verb == Verb::Swarm
     }
 
     fn takes_down(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The record of a Compose project, and the planner that starts and stops it.
 //!
-//! The leader and `orchctl` share this crate, so both make the same decisions. It is pure: callers
+//! Only the leader plans; `orchctl` shares the types and the selections. The crate is pure: callers
 //! pass in what they know of the cluster, and carry out the steps. Services have their names in the
 //! cluster, such as `shop_db`, unless a field says otherwise. See docs/design/stacks.md.
 

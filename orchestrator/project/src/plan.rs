@@ -73,6 +73,12 @@ pub struct Step {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase")]
 pub enum Action {
+    /// Has created or changed a network, a secret or a config, when the plan was accepted.
+    Provide(Kind),
+    /// Replaces a network whose services have stopped.
+    ReplaceNetwork,
+    /// Waits until the nodes have tested their tunnels for a new encrypted network.
+    TestTunnels,
     /// Creates or updates a service, and starts its ended replicas.
     Deploy {
         /// Whether its tasks are replaced in any case.
@@ -137,7 +143,7 @@ pub enum StepState {
 pub enum Effect {
     /// There was nothing to do.
     Unchanged,
-    /// It has created its service.
+    /// It has created its object.
     Created,
     /// It has updated, started, stopped or removed its object.
     Changed,

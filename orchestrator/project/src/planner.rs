@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use crate::Names;
-use crate::graph::{Dependencies, Graph};
-use crate::plan::{Action, Grace, Kind, Plan, Step, StepState};
+use crate::graph::{Condition, Dependencies, Graph};
+use crate::plan::{Action, Effect, Grace, Kind, Plan, Step, StepState};
 use crate::readiness::Goal;
 use crate::record::{MemberKind, Record};
 use crate::request::{Deployment, Operation, Removal, Request, Verb};
@@ -17,14 +17,47 @@ pub const MAX_ENTRIES: usize = 5000;
 /// The most references between steps. One dependency on an unselected service can stand for many.
 const MAX_EDGES: usize = 10 * MAX_ENTRIES;
 
+/// What a deployment does about its networks, secrets and configs.
+#[derive(Debug, Default)]
+pub struct Provisions {
+    /// By kind and name. Those that stay as they are have no entry.
+    pub objects: BTreeMap<(Kind, String), Provision>,
+    /// A new encrypted network, if the nodes have yet to test their tunnels.
+    pub untested: Option<String>,
+}
+
+/// What a deployment does about one network, secret or config.
+#[derive(Debug)]
+pub enum Provision {
+    /// It has created it.
+    Created,
+    /// It has changed it.
+    Changed,
+    /// It replaces the network once these services have stopped.
+    Replaced(Names),
+}
+
 /// The plan for a request. Fails if that is above the limits.
 pub fn plan(record: &Record, request: &Request) -> Result<Plan, String> {
-    check_size(record, request)?;
+    plan_with(record, request, &Provisions::default())
+}
+
+/// The same for a request that brings networks, secrets or configs.
+pub fn plan_with(
+    record: &Record,
+    request: &Request,
+    provisions: &Provisions,
+) -> Result<Plan, String> {
+    check_size(record, request, provisions.objects.len())?;
     let mut planner = Planner::new(record, &request.dependencies);
     planner.plan.grace = request.stop_timeout_seconds.map(Grace::Seconds);
     planner.plan.verb = match &request.operation {
+        Operation::Deploy(deployment) if deployment.verb == Verb::Swarm => {
+            planner.deploy_as_in_swarm(deployment, provisions);
+            deployment.verb
+        }
         Operation::Deploy(deployment) => {
-            planner.deploy(deployment, &request.dependencies);
+            planner.deploy(deployment, &request.dependencies, provisions);
             deployment.verb
         }
         Operation::Start(services) => {
@@ -90,7 +123,8 @@ pub fn plan_restore(record: &Record, started: &Names) -> Result<Plan, String> {
     Ok(planner.plan)
 }
 
-fn check_size(record: &Record, request: &Request) -> Result<(), String> {
+/// Fails if a request with so many networks, secrets and configs is above the limits.
+pub fn check_size(record: &Record, request: &Request, resources: usize) -> Result<(), String> {
     let (services, others) = match &request.operation {
         Operation::Deploy(deployment) => (deployment.services.len() + deployment.orphans.len(), 0),
         Operation::Start(names) | Operation::Stop(names) | Operation::Kill(names) => {
@@ -104,7 +138,7 @@ fn check_size(record: &Record, request: &Request) -> Result<(), String> {
     let mut graph = record.declared_graph();
     graph.0.extend(request.dependencies.0.clone());
     let dependencies: usize = graph.0.values().map(BTreeMap::len).sum();
-    if services > MAX_SERVICES || others.max(dependencies) > MAX_ENTRIES {
+    if services > MAX_SERVICES || (others + resources).max(dependencies) > MAX_ENTRIES {
         return Err(too_large());
     }
     Ok(())
@@ -179,8 +213,82 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn deploy(&mut self, deployment: &Deployment, files: &Graph) {
+    /// Lists what was done when the plan was accepted.
+    fn note_provisions(&mut self, provisions: &Provisions) {
+        for kind in [Kind::Network, Kind::Secret, Kind::Config] {
+            for ((_, name), provision) in provisions.objects.iter().filter(|(it, _)| it.0 == kind) {
+                let effect = match provision {
+                    Provision::Created => Effect::Created,
+                    Provision::Changed => Effect::Changed,
+                    Provision::Replaced(_) => continue,
+                };
+                let index = self.push(Action::Provide(kind), name, After::default());
+                let step = &mut self.plan.steps[index];
+                (step.state, step.effect) = (StepState::Done, Some(effect));
+            }
+        }
+    }
+
+    /// Adds the steps for networks that must wait, after the removals of some `orphans`. Returns the
+    /// steps that the services need.
+    fn prepare_networks(&mut self, provisions: &Provisions, orphans: Vec<usize>) -> Vec<usize> {
+        let (mut needs, mut networks, mut users) = (orphans, Vec::new(), Names::new());
+        for ((_, name), provision) in &provisions.objects {
+            if let Provision::Replaced(names) = provision {
+                networks.push(name);
+                users.extend(names.iter().cloned());
+            }
+        }
+        for removal in &needs {
+            users.remove(&self.plan.steps[*removal].name);
+        }
+        let first_stop = self.plan.steps.len();
+        self.stop(&users, false);
+        needs.extend(first_stop..self.plan.steps.len());
+        for name in networks {
+            needs = vec![self.push(Action::ReplaceNetwork, name, After::success(&needs))];
+        }
+        if let Some(name) = &provisions.untested {
+            needs = vec![self.push(Action::TestTunnels, name, After::success(&needs))];
+        }
+        needs
+    }
+
+    /// Nothing is stopped first, and only a condition in `depends_on` is waited for.
+    fn deploy_as_in_swarm(&mut self, deployment: &Deployment, provisions: &Provisions) {
         self.plan.timeout_seconds = deployment.timeout_seconds;
+        let remove =
+            |name: &String| self.push(Action::Remove(Kind::Service), name, After::default());
+        let orphans = deployment.orphans.iter().map(remove).collect();
+        self.note_provisions(provisions);
+        let prepared = self.prepare_networks(provisions, orphans);
+        for (name, dependencies) in self.in_order(&deployment.services) {
+            let mut after = After::success(&prepared);
+            for (needed, dependency) in &dependencies {
+                let Some(&start) = self.started.get(needed) else {
+                    continue;
+                };
+                after.needs.push(match dependency.condition {
+                    Condition::Started => start,
+                    Condition::Healthy => self.wait(start, Goal::Converged, true),
+                    Condition::Completed => self.wait(start, Goal::Completed, true),
+                });
+            }
+            if deployment.recreated.contains(name) {
+                after = After::success(&[self.push(Action::Remove(Kind::Service), name, after)]);
+            }
+            let action = Action::Deploy {
+                is_forced: false,
+                dependencies: None,
+            };
+            let step = self.push(action, name, after);
+            self.started.insert(name.clone(), step);
+        }
+    }
+
+    fn deploy(&mut self, deployment: &Deployment, files: &Graph, provisions: &Provisions) {
+        self.plan.timeout_seconds = deployment.timeout_seconds;
+        self.note_provisions(provisions);
         let (late, early): (Names, Names) = deployment.orphans.iter().cloned().partition(|name| {
             deployment
                 .successors
@@ -189,12 +297,13 @@ impl<'a> Planner<'a> {
         });
         // Their ports and volumes may pass to the new services.
         let orphans = self.stop(&early, true);
+        let prepared = self.prepare_networks(provisions, orphans);
         for (name, dependencies) in self.in_order(&deployment.services) {
             let mut after = After::default();
             if deployment.verb != Verb::Create {
                 after = self.wait_for_all(&dependencies);
             }
-            after.needs.extend(&orphans);
+            after.needs.extend(&prepared);
             if deployment.recreated.contains(name) {
                 after = After::success(&[self.push(Action::Remove(Kind::Service), name, after)]);
             }

@@ -26,6 +26,9 @@ pub struct Record {
     pub settings: BTreeMap<String, Labels>,
     /// The volumes that its services have declared, including those of its directories.
     pub volumes: BTreeMap<String, OwnedVolume>,
+    /// The volumes whose import has not ended, each with its job. No other service gets them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub imports: BTreeMap<String, String>,
     /// The networks that it has created.
     pub networks: Names,
     /// The secrets that it has created.

@@ -38,6 +38,28 @@ pub enum Operation {
     Remove(Removal),
 }
 
+impl Operation {
+    /// The services that it deploys, starts, stops or removes.
+    pub fn services(&self) -> Names {
+        match self {
+            Self::Deploy(deployment) => &deployment.services | &deployment.orphans,
+            Self::Start(names) | Self::Stop(names) | Self::Kill(names) => names.clone(),
+            Self::Remove(removal) => removal.services.clone(),
+        }
+    }
+
+    /// Whether it concerns no object.
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Deploy(deployment) => {
+                self.services().is_empty() && deployment.ended_imports.is_empty()
+            }
+            Self::Start(names) | Self::Stop(names) | Self::Kill(names) => names.is_empty(),
+            Self::Remove(removal) => *removal == Removal::default(),
+        }
+    }
+}
+
 /// The command that a plan belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verb {
@@ -46,6 +68,8 @@ pub enum Verb {
     Up,
     /// `create`, which leaves new and changed services stopped.
     Create,
+    /// `stack deploy`, which follows Swarm's rules, and gives its stack no record.
+    Swarm,
     /// `rollback`
     Rollback,
     /// `run`, which deploys the dependencies of its service.
@@ -86,6 +110,11 @@ pub struct Deployment {
     pub awaited: Dependencies,
     /// `--data-from` and `--egress`; `None` copies nothing, and keeps the stored settings.
     pub branch: Option<Box<BranchRequest>>,
+    /// The volume that its one service, a job, is going to fill.
+    pub import: Option<String>,
+    /// Volumes whose import is complete, or of which no node has a part any more. That counts only
+    /// once the job is gone.
+    pub ended_imports: Names,
     /// `--wait`: whether all services must become healthy or complete.
     pub waits_until_ready: bool,
     /// `--wait-timeout`: the least time that a starting replica gets.

@@ -64,6 +64,9 @@ impl Watch {
         service.start_time = service.start_time.max(asked.saturating_sub(START_TIMEOUT));
         let canary = service.update.as_ref().filter(|update| update.is_canary);
         let notice = canary.map(|update| update.message.clone());
+        // A canary is held until a person promotes it, so its update does not converge.
+        let is_held = goal == Goal::Converged && canary.is_some();
+        let goal = if is_held { Goal::Ready } else { goal };
         // A job that exists twice would do its work twice.
         let may_run_twice = plan.recreates(index) && !service.tasks.iter().all(TaskView::has_ended);
         // A service that is recreated must not stay removed.

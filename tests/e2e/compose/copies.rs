@@ -50,7 +50,7 @@ fn restore_can_be_undone_and_a_copy_belongs_to_the_project_with_its_name() -> Re
             r#"echo "[$(docker volume ls -q | xargs)]""#,
             &["[keepsafe main_before]"],
         )?;
-        let deployed = typed("orchctl stack deploy --detach -c compose.yaml plain 2>&1")?;
-        contains(&deployed, &["x-orch.backup is ignored in a stack"])
+        let refusal = typed("! orchctl stack deploy --detach -c compose.yaml plain 2>&1")?;
+        contains(&refusal, &["x-orch.backup is not supported in a stack"])
     })
 }

@@ -50,7 +50,7 @@ fn import_that_is_held_up_or_interrupted_leaves_no_partial_data() -> Result<()> 
         })?;
         says(
             "if orchctl compose up -d 2>steps; then exit 1; fi; grep '^  ' steps | sh -ex",
-            &["down orchctl-import", "volume rm", "config rm"],
+            &["down orchctl-import", "volume rm"],
         )?;
         says(
             "orchctl compose up -d && orchctl compose exec -T db cat /stated/table </dev/null",

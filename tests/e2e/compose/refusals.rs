@@ -1,6 +1,6 @@
 //! What `up` refuses, and what `down` leaves behind for that.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use orch_lab::lab::Options;
 use orch_lab::story::stage::contains;
 
@@ -27,6 +27,8 @@ fn up_lists_all_problems_and_notices_a_rename_after_down() -> Result<()> {
                 "secrets.token",
             ],
         )?;
+        let left = typed("orchctl network ls; orchctl secret ls; orchctl config ls")?;
+        ensure!(!left.contains("refused_"), "{left}");
         // The second attempt finds a service that has failed before.
         for _ in 0..2 {
             contains(&typed("! orchctl compose up -d broken 2>&1")?, &["bogus"])?;

@@ -249,7 +249,7 @@ configs: {motd: {content: 'V: 1'}}
         let deploy = format!("stack deploy --wait-timeout 4s -c {path} shop");
         fs::write(&file, FILE.replace("'true'", "'false'"))?;
         let refusal = stage.refused(n1, &deploy)?;
-        let reason = "shop_web depends on shop_db being healthy, which did not happen in time";
+        let reason = "shop_db was not ready in time";
         contains(&refusal, &[reason, "Not changed: shop_web."])?;
         let there = stage.orchctl(n1, "stack services --format {{.Name}} shop")?;
         ensure!(there.lines().eq(["shop_db", "shop_other"]), "{there}");

@@ -62,8 +62,8 @@ pub use problem::{Alert, Notification, Problem, Receiver, ReceiverSpec};
 pub use service::{Iteration, Located, Move, RebalanceStarted, Rebalancing, Run};
 pub use sleep::{Sleep, SleepPhase};
 pub use stack::{
-    Deployment, PlanAccepted, PlanRequest, PlanStatus, Preview, PreviewRequest, RollbackAccepted,
-    RollbackRequest, ServicePreview, Stack,
+    Deployment, ExternalNetwork, PlanAccepted, PlanRequest, PlanResources, PlanStatus, Preview,
+    Refusal, RollbackAccepted, RollbackRequest, Stack,
 };
 pub use stack_data::{
     RestoredVolume, SavedDeployment, StackBackup, StackBackupRequest, StackBackups,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_project::Names;
 use orch_project::history::{Change, Origin, Outcome};
-use orch_project::plan::Plan;
+use orch_project::plan::{Kind, Plan};
 use orch_project::record::Record;
 use orch_project::request::Request;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub struct Stack {
     pub hold: Option<String>,
 }
 
-/// The body of `POST /orch/stacks/{name}/plans`.
+/// The body of `POST /orch/stacks/{name}/plans` and `/preview`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PlanRequest<Spec = ServiceSpec> {
@@ -41,6 +41,11 @@ pub struct PlanRequest<Spec = ServiceSpec> {
     /// The specs of the services that the request deploys.
     #[serde(default = "Vec::new")]
     pub services: Vec<Spec>,
+    #[serde(flatten)]
+    pub resources: PlanResources,
+    /// The services whose image gets the digest of its tag.
+    #[serde(default)]
+    pub resolve_images: Names,
     /// Their registry logins by name, encoded as in `X-Registry-Auth`.
     #[serde(default)]
     pub registry_auth: Labels,
@@ -49,7 +54,28 @@ pub struct PlanRequest<Spec = ServiceSpec> {
     pub commit: Option<String>,
 }
 
-/// Its response.
+/// The networks, secrets and configs of a deployment. Its specs need only name them.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PlanResources {
+    /// As for `POST /networks/create`.
+    pub networks: Vec<Value>,
+    pub external_networks: Vec<ExternalNetwork>,
+    /// As for `POST /secrets/create`.
+    pub secrets: Vec<Value>,
+    /// As for `POST /configs/create`.
+    pub configs: Vec<Value>,
+}
+
+/// A network that must exist.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ExternalNetwork {
+    pub name: String,
+    pub needs_encryption: bool,
+}
+
+/// The response to `POST /orch/stacks/{name}/plans`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PlanAccepted {
@@ -67,29 +93,28 @@ pub struct PlanStatus {
     pub waits: BTreeMap<usize, String>,
 }
 
-/// The body of `POST /orch/stacks/{name}/preview`.
+/// The response to `POST /orch/stacks/{name}/preview`: what a request would do.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct PreviewRequest {
-    /// Specs whose networks, secrets and configs are given by name, and need not exist.
-    pub services: Vec<ServiceSpec>,
-    /// The secrets that the deployment would create or replace, as for `POST /secrets/create`.
-    pub secrets: Vec<Value>,
-    /// The same for configs.
-    pub configs: Vec<Value>,
+pub struct Preview {
+    /// With the effects of the steps that deploy something.
+    pub plan: Plan,
+    /// For each deployed service, the fields that differ, such as `TaskTemplate.ContainerSpec.Env`.
+    pub fields: BTreeMap<String, Vec<String>>,
+    /// Those of its networks that are internal afterwards.
+    pub internal_networks: Names,
+    pub warnings: Vec<String>,
+    /// If there are any, the request would change nothing.
+    pub refusals: Vec<Refusal>,
 }
 
-/// Its response: what would change, for each of those services that exists.
-pub type Preview = BTreeMap<String, ServicePreview>;
-
-/// What a new spec would do to a service.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+/// Why one object of a request cannot be deployed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ServicePreview {
-    /// The fields that differ, such as `TaskTemplate.ContainerSpec.Env`.
-    pub fields: Vec<String>,
-    /// Whether its tasks would be replaced.
-    pub restarts: bool,
+pub struct Refusal {
+    pub kind: Kind,
+    pub name: String,
+    pub message: String,
 }
 
 /// An entry of `GET /orch/stacks/{name}/history`, which lists the newest first.

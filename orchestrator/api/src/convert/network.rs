@@ -9,7 +9,7 @@ use orch_core::base::time::Timestamp;
 use orch_core::networking::allocate::AddressBook;
 use orch_core::networking::network::Family;
 use orch_core::objects::encryption::EncryptedOption;
-use orch_core::objects::network::{IpamConfig, Network, NetworkSpec};
+use orch_core::objects::network::{IpamConfig, Network, NetworkSpec, TUNNEL_HEADERS};
 use orch_core::objects::{Node, Service, Task};
 use orch_core::store::State;
 use orch_core::tasks::agent::container_name;
@@ -36,8 +36,6 @@ const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 pub(super) const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// The option that asks for encryption.
 const ENCRYPTED_OPTION: &str = "encrypted";
-/// Bytes of [`MTU_OPTION`] that the tunnel's own headers take, as Docker counts them.
-const TUNNEL_HEADERS: u16 = 50;
 
 /// A request for an overlay network. Nothing in it is lost, or it is refused.
 pub fn decode(input: &Value) -> Result<NetworkSpec, ConvertError> {

@@ -41,8 +41,8 @@ pub use networking::attachment::{
 };
 pub use networking::ban::BanCommand;
 pub use networking::encryption::{
-    Switch, absent_hosts, encryption_faults, encryption_warnings, report_encryption,
-    switch_encryption, untested_hosts,
+    Switch, TUNNEL_TEST_TIMEOUT, absent_hosts, encryption_faults, encryption_warnings,
+    report_encryption, switch_encryption, untested_hosts,
 };
 pub use networking::floating::{AddressCommand, report_addresses};
 pub use networking::forward::forward_address;

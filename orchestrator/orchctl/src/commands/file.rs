@@ -5,7 +5,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use jiff::Timestamp;
-use orch_api_types::orch::Replaced;
 use serde_json::{Map, Value, json};
 
 use super::{each, fields, filters, inspect::inspect, volume, warn};
@@ -100,7 +99,9 @@ async fn update(client: &Client, path: &str, args: &FileUpdate) -> Result<()> {
         spec["Data"] = json!(STANDARD.encode(data));
     }
     if args.data.is_some() {
-        replace(client, path, &known, &spec, "").await?;
+        let call = client.post_orch(&one(path, &known, "replace"));
+        let call = call.query("version", &known["Version"]["Index"].to_string());
+        call.body(&spec)?.done().await?;
         return Ok(output::line(&args.name)?);
     }
     let call = client.post(&one(path, &known, "update"));
@@ -115,22 +116,6 @@ async fn update(client: &Client, path: &str, args: &FileUpdate) -> Result<()> {
         updated => updated?,
     }
     Ok(output::line(&args.name)?)
-}
-
-/// Replaces the spec and the content of a secret or config. Services that use it are updated,
-/// except those in `except`, a list of names separated by commas. Returns its id, which changes
-/// with the content.
-pub(super) async fn replace(
-    client: &Client,
-    path: &str,
-    known: &Value,
-    spec: &Value,
-    except: &str,
-) -> Result<String> {
-    let call = client.post_orch(&one(path, known, "replace"));
-    let call = call.query("version", &known["Version"]["Index"].to_string());
-    let call = call.query("except", except).body(spec)?;
-    Ok(call.json::<Replaced>().await?.id)
 }
 
 /// The path of an action on a secret or config.

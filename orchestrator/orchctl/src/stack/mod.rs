@@ -33,6 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use orch_api_types::orch::{ExternalNetwork, PlanResources};
 use orch_api_types::{Labels, ServiceSpec};
 use orch_stack_file::{Diagnostic, Document, Fields, Node};
 
@@ -98,6 +99,27 @@ impl Stack {
     /// The specs of its services.
     pub fn specs(&self) -> Vec<&ServiceSpec> {
         self.services.iter().map(|service| &service.spec).collect()
+    }
+
+    /// Its networks, secrets and configs, as a request has them.
+    pub fn resources(&self) -> PlanResources {
+        let specs = |files: &[StoredFile]| files.iter().filter_map(|it| it.spec.clone()).collect();
+        let mut resources = PlanResources {
+            secrets: specs(&self.secrets),
+            configs: specs(&self.configs),
+            ..PlanResources::default()
+        };
+        for network in &self.networks {
+            if let Some(request) = &network.request {
+                resources.networks.push(request.clone());
+            } else if !network.is_hosts_own() {
+                resources.external_networks.push(ExternalNetwork {
+                    name: network.name.clone(),
+                    needs_encryption: network.needs_encryption,
+                });
+            }
+        }
+        resources
     }
 }
 

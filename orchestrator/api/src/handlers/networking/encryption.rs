@@ -9,7 +9,8 @@ use http::{Request, StatusCode};
 use orch_api_types::orch;
 use orch_core::base::ids::NetworkId;
 use orch_core::control::{
-    Command, Switch, absent_hosts, encryption_warnings, find_network, untested_hosts,
+    Command, Switch, TUNNEL_TEST_TIMEOUT, absent_hosts, encryption_warnings, find_network,
+    untested_hosts,
 };
 use orchd_cluster::rpc::control::{Control, Freshness};
 
@@ -19,8 +20,6 @@ use crate::engine::engine_networks::{engine_network_path, is_engines_own};
 use crate::error::ApiError;
 use crate::wire::extract::{self, Path};
 
-/// Time for all hosts to set up and test their tunnels. They report a closed port after 6 s.
-const TESTING: Duration = Duration::from_secs(12);
 /// Time for all hosts to switch a network.
 const SWITCHING: Duration = Duration::from_secs(10);
 /// Pause between two questions to the leader whether they have.
@@ -43,10 +42,7 @@ pub async fn warnings(manager: &Control, id: &str) -> Vec<String> {
             let state = manager.state();
             [untested_hosts(&state), encryption_warnings(&state)].concat()
         }
-        Some(option) => vec![format!(
-            "network {} is not encrypted, because of encrypted={}; Docker Swarm would encrypt it",
-            network.spec.name, option.0
-        )],
+        Some(_) => Vec::from_iter(network.spec.plain_warning()),
     }
 }
 
@@ -54,7 +50,7 @@ async fn until_tested(manager: &Control) {
     let mut states = manager.manager().watch();
     let tested = states.wait_for(|state| untested_hosts(state).is_empty());
     // The caller names the hosts that take longer.
-    _ = tokio::time::timeout(TESTING, tested).await;
+    _ = tokio::time::timeout(TUNNEL_TEST_TIMEOUT, tested).await;
 }
 
 /// `POST /orch/networks/{id}/encryption`: switches a network, and answers when all hosts have.

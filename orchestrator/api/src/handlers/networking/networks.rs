@@ -125,7 +125,10 @@ pub async fn list(
 }
 
 /// The engine's network with this name or id, for a request that may be about the cluster.
-async fn find_in_engine(upstream: &Upstream, name: &str) -> Result<Value, UpstreamError> {
+pub(crate) async fn find_in_engine(
+    upstream: &Upstream,
+    name: &str,
+) -> Result<Value, UpstreamError> {
     let path = engine_network_path(name);
     upstream.get_unless_hung(&path, OPTIONAL_TIMEOUT).await
 }

@@ -75,11 +75,9 @@ fn missing_rights(state: &Store, caller: &Caller, draft: StackDraft) -> Vec<Miss
         .filter(serde_json::Value::is_object)
     {
         ignored::strip_network(&mut request);
-        // A deployment uses a network of its stack as it is, also one that an operator has made.
+        // A deployment can use an existing network as it is. Its services need the grant for that.
         if let Ok(spec) = network::decode(&request)
-            && state
-                .network_by_name(&spec.name)
-                .is_none_or(|known| !caller.scope().has(&known.spec.labels))
+            && state.network_by_name(&spec.name).is_none()
         {
             missing.extend(check("networks", &spec.name, StackPart::Network(&spec)));
         }

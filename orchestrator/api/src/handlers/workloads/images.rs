@@ -29,8 +29,6 @@ pub struct Posted<'a> {
     pub credentials: Option<&'a RegistryCredentials>,
     /// Whether the client wants the digest in the image's name.
     pub wants_digest: bool,
-    /// The services that are deployed together with it.
-    pub planned: &'a orch_project::Names,
 }
 
 /// Records the digest of the spec's tag. Returns a warning for the user.

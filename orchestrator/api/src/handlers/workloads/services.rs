@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use orch_core::base::ids::NetworkId;
+use orch_core::control::stack::Resources;
 use orch_core::control::{self, Command, find_network, find_service};
 use orch_core::monitoring::health::{is_on_lost_node, latest_error, without_undone};
 use orch_core::objects::service::ServiceMode;
@@ -16,7 +17,6 @@ use orch_core::objects::{JobRun, Service, ServiceSpec, Task};
 use orch_core::store::State as Store;
 use orch_core::tasks::orchestrate::hindrance;
 use orch_core::tasks::task_state::TaskState;
-use orch_project::Names;
 use orchd_node::templates;
 use serde_json::{Value, json};
 
@@ -79,7 +79,6 @@ pub async fn create(
         service: None,
         credentials: credentials.as_ref(),
         wants_digest: wants_digest(client, &params),
-        planned: &Names::new(),
     };
     let mut warnings = resolve(&api, &caller, &posted, &mut spec).await;
     warnings.extend(ignored);
@@ -133,7 +132,6 @@ pub async fn update(
                 service: Some(&found),
                 credentials: credentials.as_ref().or(stored),
                 wants_digest: wants_digest(client, &params),
-                planned: &Names::new(),
             };
             warnings = resolve(&api, &caller, &posted, &mut spec).await;
             warnings.extend(ignored);
@@ -232,7 +230,7 @@ pub async fn start(State(api): State<Api>, caller: Caller, Path(id): Path) -> Re
 }
 
 /// Resolves the image of a posted spec. Returns all warnings about the spec.
-pub(crate) async fn resolve(
+async fn resolve(
     api: &Api,
     caller: &Caller,
     posted: &Posted<'_>,
@@ -240,11 +238,7 @@ pub(crate) async fn resolve(
 ) -> Vec<String> {
     let rights = (posted.state, &caller.actor().rights);
     let mut warnings = control::drop_short_aliases(rights, posted.service, spec);
-    warnings.extend(control::planned_spec_warnings(
-        posted.state,
-        spec,
-        posted.planned,
-    ));
+    warnings.extend(control::spec_warnings(posted.state, spec));
     warnings.extend(control::login_warning(spec, posted.credentials.is_some()));
     warnings.extend(images::pin(&api.upstream, posted, spec).await);
     warnings
@@ -303,6 +297,16 @@ pub async fn remove(
 pub(crate) fn decode(
     state: &Store,
     client: ClientVersion,
+    body: Value,
+) -> Result<(ServiceSpec, Option<String>), ApiError> {
+    decode_with(state, &Resources::default(), client, body)
+}
+
+/// The same for a spec that may name the new networks of its deployment.
+pub(crate) fn decode_with(
+    state: &Store,
+    resources: &Resources,
+    client: ClientVersion,
     mut body: Value,
 ) -> Result<(ServiceSpec, Option<String>), ApiError> {
     history::adjust_service(client, &mut body)?;
@@ -311,7 +315,10 @@ pub(crate) fn decode(
     let warning = ignored::strip_service(&mut body);
     task_spec::resolve_networks(&mut body, |name| match network::is_host(name) {
         true => Ok(NetworkId::HOST),
-        false => find_network(state, name).map(|network| network.id.clone()),
+        false => match resources.reference(state, name) {
+            Some(id) => Ok(id),
+            None => find_network(state, name).map(|network| network.id.clone()),
+        },
     })?;
     let spec = service::decode(&body)?;
     templates::check(&spec).map_err(|error| ApiError::bad_request(error.to_string()))?;

@@ -107,7 +107,7 @@ fn changes_spec(state: &State, command: &Command) -> bool {
         Command::Stack(StackCommand::Submit(submission)) => matches!(
             &submission.request.operation,
             Operation::Deploy(deployment)
-                if matches!(deployment.verb, Verb::Up | Verb::Create | Verb::Run)
+                if matches!(deployment.verb, Verb::Up | Verb::Create | Verb::Run | Verb::Swarm)
         ),
         // Secrets and configs are only content, and backups and recoveries need new ones.
         Command::CreateFile { .. }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,9 @@ use crate::objects::encryption::{EncryptedOption, EncryptionReport, NodeEncrypti
 use crate::objects::node::NodeState;
 use crate::objects::{Network, Node};
 use crate::store::{State, Tx};
+
+/// Time for all hosts to set up and test their tunnels. They report a closed port after 6 s.
+pub const TUNNEL_TEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A step in switching the encryption of a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -64,18 +64,24 @@ pub fn remove_network(tx: &mut Tx<'_>, id: &NetworkId) -> Result<(), ControlErro
             spec.name
         )));
     }
-    if tx.proxy_network().is_some_and(|proxy| proxy.id == *id) {
+    check_unheld(tx, id, &name)?;
+    tx.remove(ObjectKey::Network(id.clone()));
+    Ok(())
+}
+
+/// Fails while the HTTP proxy or a task is on a network.
+pub(crate) fn check_unheld(state: &State, id: &NetworkId, name: &str) -> Result<(), ControlError> {
+    if state.proxy_network().is_some_and(|proxy| proxy.id == *id) {
         return Err(ControlError::FailedPrecondition(format!(
             "network {name} is in use by the HTTP proxy: see \"orchctl http disable\""
         )));
     }
-    if let Some(task) = holders(tx, id).next() {
+    if let Some(task) = holders(state, id).next() {
         return Err(ControlError::FailedPrecondition(format!(
             "network {name} is in use by task {}",
             task.id
         )));
     }
-    tx.remove(ObjectKey::Network(id.clone()));
     Ok(())
 }
 
@@ -143,7 +149,7 @@ fn user<'a>(state: &'a State, network: &Network) -> Option<&'a Service> {
 /// Tasks that have addresses in the network. Containers of a Docker Swarm do not count: only their
 /// hosts can detach them, and do so when the network is gone. Nor do tasks that are to stop on a
 /// host that is down: it may never come back.
-fn holders<'a>(state: &'a State, id: &'a NetworkId) -> impl Iterator<Item = &'a Task> {
+pub(crate) fn holders<'a>(state: &'a State, id: &'a NetworkId) -> impl Iterator<Item = &'a Task> {
     let tasks = state.tasks_in(id).map(|task| &**task);
     let tasks = tasks.filter(|task| task.holds_addresses() && !task.is_of_swarm());
     tasks.filter(|task| task.is_wanted() || !is_on_down_node(task, state))

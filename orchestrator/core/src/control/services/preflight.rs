@@ -14,6 +14,7 @@ pub fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), ControlErr
     crate::control::membership::upgrade::check_new_spec(state)?;
     validate::service_spec(spec)?;
     validate::schedule(spec)?;
+    crate::control::stack::imports::check(state, spec)?;
     let existing = state.service_by_name(&spec.name);
     crate::control::volumes::volume_lifecycle::check_volume_labels(
         state,

@@ -15,6 +15,7 @@ use crate::control::networking::balancing::check_local_ingress;
 use crate::control::networking::confinement::{check_rehearsal, close_egress};
 use crate::control::networking::floating::check_floating_ports;
 use crate::control::networking::ports::check_new_ports;
+use crate::control::stack::imports;
 use crate::control::volumes::volume_lifecycle::{check_volume_options, volume_warnings};
 use crate::networking::allocate;
 use crate::networking::http::routes;
@@ -53,6 +54,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
     check_files(tx, &spec)?;
     check_artifacts(tx, &spec)?;
     check_volume_options(tx, None, &spec)?;
+    imports::check(tx, &spec)?;
     allocate::check_ports(tx, None, &spec)?;
     check_floating_ports(tx, &spec)?;
     check_local_ingress(tx, &spec)?;
@@ -123,6 +125,7 @@ pub fn update_service(
     check_files(tx, &spec)?;
     check_artifacts(tx, &spec)?;
     check_volume_options(tx, Some(&service.spec), &spec)?;
+    imports::check(tx, &spec)?;
     allocate::check_ports(tx, Some(id), &spec)?;
     check_new_ports(tx, &spec)?;
     check_floating_ports(tx, &spec)?;
@@ -183,6 +186,7 @@ pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError
     super::stopped::resume(tx, id);
     let mut service = get(tx, id)?;
     check_rehearsal(tx, &service.spec)?;
+    imports::check(tx, &service.spec)?;
     crate::control::membership::rehearsal::release(tx, &mut service);
     let is_paused =
         |status: &mut UpdateStatus| status.state == UpdateState::Paused && status.canary.is_none();
@@ -217,6 +221,7 @@ pub fn rollback_service(tx: &mut Tx<'_>, id: &ServiceId, version: u64) -> Result
     close_egress(tx, &mut previous)?;
     check_networks(tx, &previous)?;
     check_files(tx, &previous)?;
+    imports::check(tx, &previous)?;
     allocate::check_ports(tx, Some(id), &previous)?;
     check_new_ports(tx, &previous)?;
     check_floating_ports(tx, &previous)?;
@@ -280,6 +285,7 @@ fn with_spec(tx: &Tx<'_>, mut service: Service, spec: ServiceSpec) -> Service {
 /// Begins a run of a job now. Returns its [number](Service::job_iteration).
 pub fn run_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<u64, ControlError> {
     let mut service = get(tx, id)?;
+    imports::check(tx, &service.spec)?;
     let name = &service.spec.name;
     let overlap = cron::schedule_of(tx, &service.spec).map(|schedule| schedule.timing.overlap);
     let refusal = if !service.runs_once() {

@@ -21,7 +21,7 @@ pub(super) fn has_failed(state: &State, job: &Service) -> bool {
 /// The effect of a step that must not start its service or wait for it; `None` for all others.
 pub(super) fn skip(state: &State, stored: &StackPlan, index: usize) -> Option<Effect> {
     let (plan, step) = (&stored.plan, &stored.plan.steps[index]);
-    if matches!(plan.verb, Verb::Up | Verb::Create) {
+    if matches!(plan.verb, Verb::Up | Verb::Create | Verb::Swarm) {
         return None;
     }
     if step.is_wait() {

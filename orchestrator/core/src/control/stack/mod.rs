@@ -3,10 +3,13 @@
 mod branch;
 mod changes;
 pub mod data;
+mod dry_run;
 mod failed_job;
 pub(crate) mod history;
+pub(super) mod imports;
 mod names;
 mod record;
+mod resources;
 mod restored;
 mod rollback;
 mod settings;
@@ -17,30 +20,32 @@ use std::collections::BTreeMap;
 
 pub use branch::{Branching, adapt_to_branch, check_data_source};
 use data::{ProjectBackup, ProjectRestore};
+pub use dry_run::DryRun;
+use orch_project::Names;
 use orch_project::graph::Graph;
 use orch_project::history::Origin;
 use orch_project::labels::is_of_replica;
-use orch_project::plan::{Action, Deleted, Effect, Plan};
+use orch_project::plan::{Deleted, Effect, Plan};
 use orch_project::planner;
 use orch_project::record::Member;
 use orch_project::request::{Operation, Request, Verb};
 pub use record::current_stack;
 use record::record_changes;
 pub(crate) use record::{changed_stacks, refresh};
+use resources::Provided;
+pub use resources::{PlannedNetwork, Refusal, Resources};
 pub use rollback::{PreparedRollback, Rollback};
 use serde::{Deserialize, Serialize};
 pub(crate) use steps::advance;
 pub use teardown::shared;
 
-use super::{Actor, ControlError, StackPart};
+use super::{Actor, ControlError};
 use crate::base::ids::PlanId;
-use crate::base::time::Timestamp;
-use crate::networking::allocate::fixed;
 use crate::objects::mount::Mount;
 use crate::objects::stack::PlannedService;
 use crate::objects::token::stack_of;
 use crate::objects::{Meta, PlanInput, Service, SleepPhase, Stack, StackPlan};
-use crate::store::{Entropy, ObjectKey, State, Tx};
+use crate::store::{ObjectKey, State, Tx};
 use crate::volumes::volume_binding::drop_claims;
 
 /// The most unfinished plans of a stack, and the most finished ones that it keeps.
@@ -84,6 +89,9 @@ pub struct Submission {
     pub request: Request,
     /// The services that the request deploys, by name.
     pub services: BTreeMap<String, PlannedService>,
+    /// Their networks, secrets and configs.
+    #[serde(default)]
+    pub resources: Resources,
     /// The caller of the API request, with whose rights the steps run.
     pub actor: Actor,
     /// What the history says about it, if it is a deployment.
@@ -92,15 +100,13 @@ pub struct Submission {
     pub outages: BTreeMap<String, String>,
 }
 
-/// What a request would do if nothing had to be waited for.
-#[derive(Debug)]
-pub struct DryRun {
-    /// Its plan, with the effects of the steps that change services.
-    pub plan: Plan,
-    /// The state after those steps. It must not be stored.
-    pub after: State,
-    /// The copies of data that it orders.
-    pub branching: Branching,
+/// A request whose networks, secrets and configs have been stored.
+struct Accepted {
+    stored: StackPlan,
+    input: PlanInput,
+    provided: Provided,
+    /// The services that need one which was refused.
+    incomplete: Names,
 }
 
 impl StackCommand {
@@ -116,39 +122,40 @@ impl StackCommand {
 }
 
 impl Submission {
-    /// Tries the request on a copy of the state. Fails if a change of a service would be refused,
-    /// or if the caller may not delete one of the volumes.
-    pub fn dry_run(&self, state: &State, now: Timestamp) -> Result<DryRun, ControlError> {
-        self.actor
-            .current(state, now)?
-            .authorize_part(state, &self.stack, StackPart::Name)?;
-        data::check_request(state, &self.stack, &self.request.operation)?;
-        let mut stored = self.plan(state, PlanId::LOWEST)?;
-        let (mut input, mut entropy) = (
-            self.input(state, &stored),
-            Entropy::from_seed(now.as_nanos()),
-        );
-        let mut tx = Tx::new(state, now, &mut entropy);
-        let branching = branch::apply(&mut tx, &self.stack, &self.request.operation, &mut input)?;
-        for index in 0..stored.plan.steps.len() {
-            let step = &stored.plan.steps[index];
-            let is_checked =
-                step.changes_service() || matches!(step.action, Action::RemoveVolumes(_));
-            if is_checked && step.is_required {
-                let begun = steps::begin(&mut tx, &stored, &input, index)
-                    .map_err(|error| naming(&step.name, error))?;
-                stored.plan.steps[index].effect = begun.effect;
+    /// Stores the networks, secrets and configs, and makes the plan for the rest.
+    fn accept(&self, tx: &mut Tx<'_>, id: PlanId) -> Result<Accepted, ControlError> {
+        self.check_labels()?;
+        let record = current_stack(tx, &self.stack).record;
+        planner::check_size(&record, &self.request, self.resources.count())
+            .map_err(ControlError::invalid)?;
+        let mut provided = Provided::default();
+        if let Operation::Deploy(deployment) = &self.request.operation {
+            let (actor, resources) = (self.actor.current(tx, tx.now())?, &self.resources);
+            provided = resources.provide(tx, &actor, &self.stack, deployment, &self.services);
+        }
+        let plan = planner::plan_with(&record, &self.request, &provided.steps);
+        let stored = StackPlan {
+            id,
+            meta: Meta::default(),
+            stack: self.stack.clone(),
+            plan: plan.map_err(ControlError::invalid)?,
+        };
+        let (mut input, mut incomplete) = (self.input(tx, &stored), Names::new());
+        input.replacements = std::mem::take(&mut provided.replacements);
+        for (name, service) in &mut input.services {
+            if !self.resources.link(tx, &mut service.spec) {
+                incomplete.insert(name.clone());
             }
         }
-        fixed::check_conflicts(state, &tx)?;
-        Ok(DryRun {
-            plan: stored.plan,
-            after: State::clone(&tx),
-            branching,
+        Ok(Accepted {
+            stored,
+            input,
+            provided,
+            incomplete,
         })
     }
 
-    fn plan(&self, state: &State, id: PlanId) -> Result<StackPlan, ControlError> {
+    fn check_labels(&self) -> Result<(), ControlError> {
         for (name, service) in &self.services {
             if service.spec.name != *name
                 || name.is_empty()
@@ -161,14 +168,7 @@ impl Submission {
                 return Err(ControlError::invalid(message));
             }
         }
-        let record = current_stack(state, &self.stack).record;
-        let plan = planner::plan(&record, &self.request).map_err(ControlError::invalid)?;
-        Ok(StackPlan {
-            id,
-            meta: Meta::default(),
-            stack: self.stack.clone(),
-            plan,
-        })
+        Ok(())
     }
 
     fn input(&self, state: &State, stored: &StackPlan) -> PlanInput {
@@ -188,6 +188,7 @@ impl Submission {
             rights: self.actor.rights.clone(),
             services: self.services.clone(),
             originals,
+            replacements: BTreeMap::new(),
             data: None,
         }
     }
@@ -220,17 +221,6 @@ impl Submission {
     }
 }
 
-/// Says which service is refused. Only a stale request may be a conflict, as clients repeat those.
-fn naming(service: &str, error: ControlError) -> ControlError {
-    if matches!(
-        error,
-        ControlError::Forbidden { .. } | ControlError::PermissionDenied(_)
-    ) {
-        return error;
-    }
-    ControlError::FailedPrecondition(format!("service {service}: {error}"))
-}
-
 pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<String>, ControlError> {
     match command {
         StackCommand::Submit(submission) => return Ok(Some(submit(tx, &submission)?.into())),
@@ -249,6 +239,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
                 if deleted.errors.is_empty() {
                     let gone = names - &deleted.kept;
                     stack.record.volumes.retain(|name, _| !gone.contains(name));
+                    stack.record.imports.retain(|name, _| !gone.contains(name));
                     // No report will show the end of a volume that was never reported.
                     for name in &gone {
                         if !tx.nodes().any(|node| node.has_volume(name)) {
@@ -283,7 +274,14 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     let dry_run = submission.dry_run(tx, tx.now())?;
     let tried = &dry_run.plan;
     let id = PlanId::from_random(tx.random());
-    let stored = submission.plan(tx, id.clone())?;
+    let before = State::clone(tx);
+    let Accepted {
+        stored,
+        mut input,
+        provided,
+        ..
+    } = submission.accept(tx, id.clone())?;
+    dry_run::fail_with(&provided.refusals)?;
     for (name, member) in &mut stack.record.services {
         if member.dependencies.is_none() {
             member.dependencies = submission.request.dependencies.0.get(name).cloned();
@@ -301,7 +299,10 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
         stack.version += 1;
     }
     settings::accept(&mut stack.record, &submission.request, &submission.services);
-    tx.put(stack);
+    if tried.verb != Verb::Swarm || tx.stack_by_name(&stack.name).is_some() {
+        tx.put(stack);
+    }
+    record_changes(tx, &before);
     if tried.verb != Verb::Run {
         history::review(tx, &submission.stack, history::Monitoring::CutShort);
     }
@@ -314,7 +315,7 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     if tried.is_deployment() {
         history::begin(tx, &stored, submission, &dry_run);
     }
-    let mut input = submission.input(tx, &stored);
+    imports::apply(tx, submission)?;
     branch::apply(
         tx,
         &submission.stack,

@@ -9,7 +9,7 @@ use orch_project::labels::ONE_OFF;
 use orch_project::request::{Deployment, Operation, Request, Verb};
 
 use super::history::{RESTORABLE, is_one_shot, restores_alike};
-use super::{Submission, current_stack, failed_job, restored};
+use super::{Resources, Submission, current_stack, failed_job, restored};
 use crate::control::{Actor, ControlError};
 use crate::networking::http::routes::locations;
 use crate::objects::stack::PlannedService;
@@ -117,6 +117,7 @@ impl Rollback {
                 stop_timeout_seconds: None,
             },
             services,
+            resources: Resources::default(),
             actor: self.actor,
             outages: BTreeMap::new(),
             origin: Origin {

@@ -12,9 +12,8 @@ use orch_project::record::Removed;
 use orch_project::request::Verb;
 
 use super::record::{self, current_stack, record_changes};
+use super::resources::{replacement, run_as};
 use super::{data, failed_job, history, restored, teardown};
-use crate::cluster::consensus::Group;
-use crate::control::command::run_unrecorded;
 use crate::control::services::file::is_restorable;
 use crate::control::services::stopped;
 use crate::control::{Actor, Command, ControlError, is_unchanged};
@@ -56,6 +55,7 @@ pub(crate) fn advance(tx: &mut Tx<'_>, mut stored: StackPlan) {
                 Err(error) => stored.plan.end(index, Err(Failure::new(error))),
             }
         }
+        replacement::follow_tunnels(tx, &mut stored, index);
         if data::follow(tx, &mut stored, &input, index) || is_due {
             begun.push(index);
         }
@@ -63,7 +63,9 @@ pub(crate) fn advance(tx: &mut Tx<'_>, mut stored: StackPlan) {
     data::give_up(tx, &stored);
     if !begun.is_empty() {
         record_changes(tx, &before);
-        record_steps(tx, &stored, &begun);
+        if stored.plan.verb != Verb::Swarm {
+            record_steps(tx, &stored, &begun);
+        }
     }
     if stored.plan.has_ended() {
         tx.remove(ObjectKey::PlanInput(stored.id.clone()));
@@ -92,6 +94,7 @@ fn record_steps(tx: &mut Tx<'_>, stored: &StackPlan, begun: &[usize]) {
             member.dependencies = Some(dependencies.clone());
             member.is_suspended &= stored.plan.verb == Verb::Run;
         } else if step.action == Action::ForgetData {
+            record.imports.clear();
             // Here, because removing the services writes one of these configs.
             for name in std::mem::take(&mut record.kept_configs) {
                 if let Some(config) = tx.file_by_name(FileKind::Config, &name).cloned()
@@ -136,10 +139,14 @@ pub(super) fn begin(
         verb,
     };
     match (&step.action, service) {
-        (
-            Action::Await(_) | Action::Save | Action::Stage | Action::Replace | Action::Install,
-            _,
-        ) => Ok(Begun::default()),
+        (Action::Await(_) | Action::Provide(_) | Action::TestTunnels, _)
+        | (Action::Save | Action::Stage | Action::Replace | Action::Install, _) => {
+            Ok(Begun::default())
+        }
+        (Action::ReplaceNetwork, _) => {
+            replacement::replace(executor.tx, &executor.actor, input, &step.name)?;
+            Ok(Begun::with(Effect::Changed, None))
+        }
         (Action::Deploy { .. }, service) => {
             let mut planned = input
                 .services
@@ -147,8 +154,11 @@ pub(super) fn begin(
                 .cloned()
                 .ok_or_else(|| ControlError::invalid("the request lacks its spec"))?;
             let is_forced = stored.plan.forces(index);
+            replacement::relink(executor.tx, input, &mut planned.spec);
             if verb == Verb::Create {
                 return executor.create(service, planned, is_forced);
+            } else if let (Verb::Swarm, Some(service)) = (verb, &service) {
+                return executor.update_as_in_swarm(service, planned);
             }
             if let Some(service) = &service {
                 if (verb == Verb::Run && is_being_deployed(executor.tx, service))
@@ -176,7 +186,14 @@ pub(super) fn begin(
         (Action::Start, None) => Err(ControlError::not_found("service", &step.name)),
         (Action::Stop, Some(service)) => executor.stop(&service),
         (Action::Stop, None) => Ok(Begun::with(Effect::Unchanged, None)),
-        (Action::Remove(kind), _) => executor.remove(*kind, &step.name),
+        (Action::Remove(kind), _) => {
+            let mut begun = executor.remove(*kind, &step.name)?;
+            // Swarm's `--prune` does not wait for the tasks.
+            if stored.plan.verb == Verb::Swarm && !stored.plan.recreates(index) {
+                begun.baseline = None;
+            }
+            Ok(begun)
+        }
         (Action::RemoveVolumes(names), _) => executor.allow_deletion(names),
         (Action::ForgetData, _) => executor.allow_forgetting(),
         (Action::ForgetProject, _) => executor.release_home(),
@@ -304,6 +321,22 @@ impl Executor<'_, '_> {
         Ok(Begun::with(effect, Some(baseline)))
     }
 
+    /// Updates a service even if its spec is the same, and starts none of its ended tasks.
+    fn update_as_in_swarm(
+        &mut self,
+        service: &Service,
+        planned: PlannedService,
+    ) -> Result<Begun, ControlError> {
+        let (baseline, mut spec) = (service_view(self.tx, service).before_start(), planned.spec);
+        spec.task.force_update = service.spec.task.force_update;
+        let stays_stopped = stopped::stays_stopped(service, &spec);
+        self.run(update(service, spec, planned.credentials))?;
+        if !stays_stopped {
+            stopped::resume(self.tx, &service.id);
+        }
+        Ok(Begun::with(Effect::Changed, Some(baseline)))
+    }
+
     /// Deploys a service as a stopped one. As in Compose, unchanged tasks keep running.
     fn create(
         &mut self,
@@ -429,9 +462,7 @@ impl Executor<'_, '_> {
     }
 
     fn run(&mut self, command: Command) -> Result<(), ControlError> {
-        self.actor.run(self.tx, command, |tx, command| {
-            run_unrecorded(tx, command, &Group::default()).map(drop)
-        })
+        run_as(self.tx, &self.actor, command)
     }
 }
 

@@ -15,6 +15,9 @@ use crate::objects::{Labels, Meta};
 /// Name of the network of tasks that name no network of their own.
 pub const INGRESS: &str = "ingress";
 
+/// The bytes of Docker's MTU option that the tunnel's own headers take.
+pub const TUNNEL_HEADERS: u16 = 50;
+
 /// Label of a network or a secret that stands for one of a Docker Swarm, with the id of that.
 /// `orchctl swarm adopt` sets it.
 pub const REPLACES: &str = "com.orchd.adopt.replaces";
@@ -115,6 +118,15 @@ impl NetworkSpec {
     /// Whether its packets travel between hosts in the encrypted tunnel only.
     pub fn is_encrypted(&self) -> bool {
         self.encrypted.as_ref().is_some_and(EncryptedOption::is_on)
+    }
+
+    /// The warning about an option `encrypted` that turns encryption off.
+    pub fn plain_warning(&self) -> Option<String> {
+        let option = self.encrypted.as_ref().filter(|option| !option.is_on())?;
+        Some(format!(
+            "network {} is not encrypted, because of encrypted={}; Docker Swarm would encrypt it",
+            self.name, option.0
+        ))
     }
 
     /// Whether it is a copy of a Docker Swarm's network, which has the same name. Containers that

@@ -6,10 +6,10 @@ use orch_project::plan::Plan;
 use orch_project::record::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{PlanId, TokenId};
+use crate::base::ids::{NetworkId, PlanId, TokenId};
 use crate::objects::project_data::{DataInput, LastRestore};
 use crate::objects::token::Rights;
-use crate::objects::{Meta, RegistryCredentials, ServiceSpec};
+use crate::objects::{Meta, NetworkSpec, RegistryCredentials, ServiceSpec};
 
 /// A Compose project. It exists while it has services, data or images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +74,9 @@ pub struct PlanInput {
     pub services: BTreeMap<String, PlannedService>,
     /// For `restart` and `scale`: the deployed specs that those were made from.
     pub originals: BTreeMap<String, ServiceSpec>,
+    /// The networks that it replaces, each with the spec of its successor.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub replacements: BTreeMap<NetworkId, NetworkSpec>,
     /// For `backup` and `restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<Box<DataInput>>,

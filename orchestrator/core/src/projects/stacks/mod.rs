@@ -54,7 +54,7 @@ impl PlanRunner {
     pub(crate) fn committed(&mut self, before: &State, state: &State) {
         self.outdated.extend(changed_stacks(before, state));
         self.finished.extend(one_offs::finished(before, state));
-        if state.stacks().next().is_some() {
+        if needs_sweeps(state) {
             self.sweep_at.get_or_insert_default();
         }
         if state.changed_history_entries(before).next().is_some() {
@@ -123,7 +123,7 @@ impl PlanRunner {
         }
         if is_sweep {
             sweep(tx);
-            self.sweep_at = tx.stacks().next().map(|_| now + SWEEP_PERIOD);
+            self.sweep_at = needs_sweeps(tx).then(|| now + SWEEP_PERIOD);
         }
         // A commit can be refused, so the work counts as done only when nothing is left of it.
         if tx.is_empty() {
@@ -174,6 +174,11 @@ impl PlanRunner {
     }
 }
 
+/// The plans of `stack deploy` have no record.
+fn needs_sweeps(state: &State) -> bool {
+    state.stacks().next().is_some() || state.stack_plans().next().is_some()
+}
+
 /// Removes old results, the names of volumes and images that are gone, and empty records.
 fn sweep(tx: &mut Tx<'_>) {
     let (state, now) = (State::clone(tx), tx.now());
@@ -210,7 +215,8 @@ fn sweep(tx: &mut Tx<'_>) {
         if is_empty && record.kept_configs.is_empty() {
             record.removed = Removed::default();
         }
-        let is_needed = !is_empty || has_artifacts || record.home.is_some();
+        let is_needed =
+            !is_empty || !record.imports.is_empty() || has_artifacts || record.home.is_some();
         stack.forget_restored_volumes();
         if !is_needed {
             for entry in state.history(&stack.name) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use orch_api_types::ServiceSpec;
+use orch_api_types::orch::PlanResources;
 use orch_project::Names;
 use orch_project::request::{Deployment, Operation, Verb};
 use serde_json::json;
@@ -166,12 +167,15 @@ pub async fn restart(
         )
         .await?;
         for Service { mut spec, .. } in services.into_values() {
-            if let Some(fresh) = fresh.get(&spec.name) {
+            if let Some(fresh) = fresh.specs.get(&spec.name) {
                 refresh_files(&mut spec, fresh);
             }
             specs.push(spec);
         }
-        Ok(redeployment(project, target, Verb::Restart, specs).with_stop_timeout(timeout))
+        Ok(Submission {
+            resources: fresh.resources,
+            ..redeployment(project, target, Verb::Restart, specs).with_stop_timeout(timeout)
+        })
     };
     plans::run(&cluster.client, prepare).await
 }
@@ -224,24 +228,37 @@ fn defined_locally(flags: &ProjectFlags, target: &Target, keys: &Names) -> Resul
     Ok(Vec::from_iter(keys & &defined))
 }
 
-/// Sends the files of the services with these keys. Returns specs that mount them, by name.
+/// The local files of some services.
+#[derive(Default)]
+struct FreshFiles {
+    /// Specs that mount them, by name.
+    specs: BTreeMap<String, ServiceSpec>,
+    /// Their secrets and configs.
+    resources: PlanResources,
+}
+
+/// Sends the directories of the services with these keys.
 async fn send_files(
     cluster: &Cluster,
     flags: &ProjectFlags,
     target: &Target,
     keys: Names,
-) -> Result<BTreeMap<String, ServiceSpec>> {
+) -> Result<FreshFiles> {
     let mut up = ComposeUp::default();
     (up.services, up.start.no_deps) = (defined_locally(flags, target, &keys)?, true);
     if up.services.is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(FreshFiles::default());
     }
     let mut prepared = Box::pin(Prepared::new(cluster, flags, &up, Purpose::Restart)).await?;
     prepared.send(cluster).await?;
+    let resources = PlanResources {
+        networks: Vec::new(),
+        external_networks: Vec::new(),
+        ..prepared.stack.resources()
+    };
     let services = prepared.stack.services.into_iter();
-    Ok(services
-        .map(|service| (service.name, service.spec))
-        .collect())
+    let specs = services.map(|it| (it.name, it.spec)).collect();
+    Ok(FreshFiles { specs, resources })
 }
 
 fn redeployment(

@@ -6,12 +6,11 @@ mod deployed;
 pub mod history;
 mod images;
 mod lifecycle;
-mod networks;
 mod observe;
-mod plans;
+pub(super) mod plans;
 pub mod removal;
 mod replicas;
-mod stored;
+pub(super) mod stored;
 mod target;
 mod tool;
 

@@ -1,32 +1,61 @@
-//! `stack deploy`
+//! `stack deploy`: the leader carries it out like `compose up`, but by Swarm's rules.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::pin::Pin;
+use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use orch_api_types::ServiceSpec;
-use orch_api_types::orch::{Reasons, Suitability};
-use serde_json::Value;
+use anyhow::Result;
+use orch_project::graph::Graph;
+use orch_project::request::{Deployment, Verb};
+use tokio::time::Instant;
 
-use super::remade::{self, mode};
-use super::resources::{FileIds, check_encryption, check_external, make_networks};
-
-use super::{failed, files, objects, remove_one, rights, sleep_risks, text, until_ended};
-use crate::args::{ResolveImage, StackDeploy};
-use crate::client::{self, Client, segment};
-use crate::commands::service::{registry_auth, resolve_image, wish};
-use crate::commands::{fail_with, ports, schedule::announce, warn};
-use crate::model::{Created, Task};
+use super::notices::print_notices;
+use super::{files, remade, rights, sleep_risks};
+use crate::args::StackDeploy;
+use crate::client::Client;
+use crate::commands::compose::plans::{self, Submission};
+use crate::commands::compose::stored::StoredProject;
+use crate::commands::{fail_with, ports, warn};
+use crate::model::Service;
 use crate::output;
 use crate::progress::{self, Followed, Outcome, Wish};
-use crate::spec::schedule;
-use crate::stack::{self, Condition, IMAGE, Project, Service, Stack};
+use crate::stack::{self, Project, Stack, full_name};
 
-/// Changes the cluster to what the files describe. Errors that are visible in the files are found
-/// before the first change; those that only the manager knows, when it is the service's turn.
+/// Changes the cluster to what the files describe. If anything in them is refused, nothing changes.
 pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
+    let stack = read(args)?;
+    if let Some(caller) = rights::limited_caller(client).await {
+        let prefix = full_name(&args.stack, "");
+        let key_of = |section: &str, full: &str| {
+            format!("{section}.{}", full.strip_prefix(&prefix).unwrap_or(full))
+        };
+        rights::check((client, &caller), (&args.stack, &stack), Vec::new(), key_of).await?;
+    }
+    let before = StoredProject::read(client, &args.stack).await?;
+    sleep_risks::warn_of_risks(client, &stack, &before.specs()).await;
+    ports::confirm(client, &stack.specs(), args.yes).await?;
+    let limit = args.wait_timeout.map(|limit| u64::try_from(limit.0));
+    let limit = limit.map(|nanos| Duration::from_nanos(nanos.unwrap_or_default()));
+    let deadline = limit.map(|limit| Instant::now() + limit);
+    plans::run(client, async || request(client, args, &stack, limit).await).await?;
+    let after = StoredProject::read(client, &args.stack).await?;
+    let mut followed = Vec::new();
+    for service in &stack.services {
+        if let Some(deployed) = after.services.get(&service.name) {
+            print_notices(client, service, &deployed.id).await;
+            followed.push(Followed {
+                id: &deployed.id,
+                name: Some(&service.name),
+                wish: wish(before.services.get(&service.name), deployed),
+            });
+        }
+    }
+    if args.detach == Some(false) {
+        wait_for_all(client, args, followed, deadline).await?;
+    }
+    Ok(())
+}
+
+fn read(args: &StackDeploy) -> Result<Stack> {
     let variables = files::Variables::read(&args.files)?;
     let document = files::load(&args.files, &variables, true)?;
     let project = Project {
@@ -36,39 +65,57 @@ pub async fn run(client: &Client, args: &StackDeploy) -> Result<()> {
         read: &crate::input::read_small_file,
     };
     let stack = stack::read(&document, &project)?;
-    let warnings = stack.warnings.iter().map(ToString::to_string);
-    warn(&warnings.collect::<Vec<_>>());
-    check(client, &args.stack, &stack).await?;
-    ports::confirm(client, &stack.specs(), args.yes).await?;
-    if args.prune {
-        prune(client, args, &stack).await?;
-    }
-    let mut deployment = Deployment::begin(client, args, &stack).await?;
-    deployment.deploy(stack.services).await?;
-    match args.detach {
-        Some(false) => deployment.wait_for_all().await,
-        Some(true) | None => Ok(()),
-    }
+    warn(&Vec::from_iter(
+        stack.warnings.iter().map(ToString::to_string),
+    ));
+    Ok(stack)
 }
 
-/// Finds what the cluster lacks for a stack, before anything changes.
-async fn check(client: &Client, name: &str, stack: &Stack) -> Result<()> {
-    if let Some(caller) = rights::limited_caller(client).await {
-        let prefix = stack::full_name(name, "");
-        let key_of = |section: &str, full: &str| {
-            format!("{section}.{}", full.strip_prefix(&prefix).unwrap_or(full))
-        };
-        rights::check((client, &caller), (name, stack), Vec::new(), key_of).await?;
-    }
-    check_external(client, stack).await?;
-    check_encryption(client, stack).await?;
-    let deployed = objects(client, "/services", name).await?;
-    let changes = remade::refusals(&stack.services, &deployed)?;
+async fn request(
+    client: &Client,
+    args: &StackDeploy,
+    stack: &Stack,
+    wait_timeout: Option<Duration>,
+) -> Result<Submission> {
+    let stored = StoredProject::read(client, &args.stack).await?;
+    let changes = remade::refusals(&stack.services, &stored.services);
     fail_with(changes.iter().map(ToString::to_string).collect())?;
-    let specs = deployed.values().map(|service| service["Spec"].clone());
-    let specs = Vec::from_iter(specs.filter_map(|spec| serde_json::from_value(spec).ok()));
-    sleep_risks::warn_of_risks(client, stack, &Vec::from_iter(&specs)).await;
-    Ok(())
+    let mut graph = Graph::default();
+    for service in &stack.services {
+        let needs = service.depends_on.iter();
+        let needs = needs.map(|(key, need)| (full_name(&args.stack, key), *need));
+        graph.0.insert(service.name.clone(), needs.collect());
+    }
+    let mut deployment = Deployment {
+        verb: Verb::Swarm,
+        timeout_seconds: wait_timeout.unwrap_or_default().as_secs(),
+        ..Deployment::default()
+    };
+    if args.prune {
+        let names = stored.services.keys().cloned();
+        deployment.orphans = names.filter(|name| !graph.0.contains_key(name)).collect();
+    }
+    let submission = Submission {
+        wait_timeout,
+        is_quiet: args.quiet,
+        ..Submission::deploying(stored, stack, deployment, graph, args.resolve_image)
+    };
+    if args.with_registry_auth {
+        return submission.with_logins();
+    }
+    Ok(submission)
+}
+
+/// A rollback continues through an update that keeps the tasks. Then its end is no failure.
+fn wish(before: Option<&Service>, after: &Service) -> Wish {
+    let Some(before) = before else {
+        return Wish::Spec;
+    };
+    let state = before.update_status.as_ref().map(|it| it.state.as_str());
+    if state == Some("rollback_started") && before.spec.task_template == after.spec.task_template {
+        return Wish::Rollback;
+    }
+    Wish::Spec
 }
 
 /// Why the command stops waiting.
@@ -79,13 +126,10 @@ enum Stop {
 }
 
 /// Returns on Ctrl-C, or when the time is up.
-async fn stop(limit: Option<i64>) -> Stop {
+async fn stop(deadline: Option<Instant>) -> Stop {
     let time_is_up = async {
-        match limit {
-            Some(nanos) => {
-                let nanos = u64::try_from(nanos).unwrap_or_default();
-                tokio::time::sleep(Duration::from_nanos(nanos)).await;
-            }
+        match deadline {
+            Some(deadline) => tokio::time::sleep_until(deadline).await,
             None => std::future::pending().await,
         }
     };
@@ -95,238 +139,32 @@ async fn stop(limit: Option<i64>) -> Stop {
     }
 }
 
-/// A stack that is being deployed.
-struct Deployment<'a> {
-    client: &'a Client,
-    args: &'a StackDeploy,
-    files: FileIds,
-    /// Ids of the services that are already deployed, and what to wait for, by name.
-    services: BTreeMap<String, (String, Wish)>,
-    stop: Pin<Box<dyn Future<Output = Stop> + 'a>>,
-}
-
-impl<'a> Deployment<'a> {
-    /// Creates the stack's networks, secrets and configs.
-    async fn begin(client: &'a Client, args: &'a StackDeploy, stack: &Stack) -> Result<Self> {
-        make_networks(client, &args.stack, stack).await?;
-        let names = Vec::from_iter(stack.services.iter().map(|service| service.name.as_str()));
-        Ok(Self {
-            client,
-            args,
-            files: FileIds::store(client, stack, &names).await?,
-            services: BTreeMap::new(),
-            stop: Box::pin(stop(args.wait_timeout.map(|limit| limit.0))),
-        })
-    }
-
-    /// Deploys each service when those that it depends on are in the state that it needs.
-    async fn deploy(&mut self, services: Vec<Service>) -> Result<()> {
-        let mut left = services.into_iter();
-        while let Some(mut service) = left.next() {
-            if let Err(error) = self.wait_for_needed(&service).await {
-                let names = std::iter::once(&service).chain(left.as_slice());
-                let names: Vec<&str> = names.map(|service| service.name.as_str()).collect();
-                bail!(
-                    "{error}\nNot changed: {}. Run the command again to continue",
-                    names.join(", ")
-                );
+/// Shows the progress of each service as Docker does, until all have converged.
+async fn wait_for_all(
+    client: &Client,
+    args: &StackDeploy,
+    services: Vec<Followed<'_>>,
+    deadline: Option<Instant>,
+) -> Result<()> {
+    let (mut stop, mut failures) = (pin!(stop(deadline)), Vec::new());
+    for service in services {
+        let name = service.name.unwrap_or(service.id);
+        match progress::wait(client, service, args.quiet, stop.as_mut()).await {
+            Ok(Outcome::Converged) => {}
+            Ok(Outcome::Stopped(Stop::TimeIsUp, last)) => {
+                failures.push(format!("{name} was not ready in time: {}", last.overall));
+                break;
             }
-            let put = self.put(&service.name, &mut service.spec).await;
-            let (id, wish) = put.map_err(failed(format!("service {}", service.name)))?;
-            print_notices(self.client, &service, &id).await;
-            self.services.insert(service.name, (id, wish));
-        }
-        Ok(())
-    }
-
-    /// Waits until the services that this one depends on are in the state that it needs.
-    async fn wait_for_needed(&mut self, service: &Service) -> Result<()> {
-        for (name, need) in &service.depends_on {
-            let wanted = match need.condition {
-                Condition::Started => continue,
-                Condition::Healthy => "healthy",
-                Condition::Completed => "complete",
-            };
-            let name = stack::full_name(&self.args.stack, name);
-            let Some((id, wish)) = self.services.get(&name) else {
-                continue;
-            };
-            let what = format!("{} depends on {name} being {wanted}", service.name);
-            output::line(&format!("Waiting: {what}"))?;
-            let quiet = self.args.quiet;
-            let needed = Followed {
-                id,
-                name: Some(&name),
-                wish: *wish,
-            };
-            let waited = progress::wait(self.client, needed, quiet, self.stop.as_mut()).await;
-            match waited.map_err(failed(format!("{what}, which cannot happen")))? {
-                Outcome::Converged => {}
-                Outcome::Stopped(stop, last) => {
-                    let why = match stop {
-                        Stop::Interrupted => "which has not happened yet",
-                        Stop::TimeIsUp => "which did not happen in time",
-                    };
-                    let mut words = format!("{what}, {why}: {}", last.overall);
-                    for task in last.tasks.iter().filter(|task| !task.text.is_empty()) {
-                        write!(words, "\n  {}: {}", task.label, task.text)?;
-                    }
-                    bail!(words);
-                }
+            Ok(Outcome::Stopped(Stop::Interrupted, _)) => {
+                let stack = &args.stack;
+                output::diagnostic(&format!(
+                    "Operation continuing in background.\n\
+                     Use `orchctl stack ps {stack}` to check progress."
+                ));
+                break;
             }
-        }
-        Ok(())
-    }
-
-    /// Removes a service that gets another mode, and waits for its last task: a job that exists
-    /// twice does its work twice.
-    async fn remove(&mut self, name: &str, id: &str) -> Result<()> {
-        output::line(&format!(
-            "Recreating service {name} because its mode changed"
-        ))?;
-        remove_one(self.client, ("service", "/services"), name, id).await?;
-        let is_its = |task: &Task| task.service_id == id;
-        let ending = until_ended(self.client, &self.args.stack, is_its);
-        tokio::select! {
-            ended = ending => ended,
-            _ = self.stop.as_mut() => bail!("its tasks are still stopping: deploy again later"),
+            Err(error) => failures.push(format!("{name}: {error}")),
         }
     }
-
-    /// Creates or updates a service. Returns its id, and what to wait for.
-    async fn put(&mut self, name: &str, spec: &mut ServiceSpec) -> Result<(String, Wish)> {
-        self.files.link(spec);
-        let container = &spec.task_template.container_spec;
-        let auth = registry_auth(self.args.with_registry_auth, &container.image)?;
-        // Read only now, because the version may change while this waits for other services.
-        let mut there = objects(self.client, "/services", &self.args.stack).await?;
-        let mut known = there.remove(name);
-        if let Some(before) = &known
-            && remade::has_other_mode(&mode(before)?, &spec.mode)
-        {
-            Box::pin(self.remove(name, &text(&before["ID"]))).await?;
-            known = None;
-        }
-        let Some(known) = known else {
-            output::line(&format!("Creating service {name}"))?;
-            let resolve = self.args.resolve_image != ResolveImage::Never;
-            let call = resolve_image(self.client.post("/services/create"), resolve);
-            let created: Created = call.registry_auth(auth).body(spec)?.json().await?;
-            warn(&created.warnings);
-            return Ok((created.id, Wish::Spec));
-        };
-        self.update(&known, spec, auth).await
-    }
-
-    async fn update(
-        &mut self,
-        known: &Value,
-        spec: &mut ServiceSpec,
-        auth: Option<String>,
-    ) -> Result<(String, Wish)> {
-        let (id, name) = (text(&known["ID"]), spec.name.clone());
-        output::line(&format!("Updating service {name} (id: {id})"))?;
-        let before: ServiceSpec = client::from_value(known["Spec"].clone())?;
-        let resolve = keep_what_is_known(spec, &before, self.args.resolve_image);
-        let call = self
-            .client
-            .post(&format!("/services/{}/update", segment(&id)));
-
-        let call = call.query("version", &known["Version"]["Index"].to_string());
-        let call = call.query("registryAuthFrom", "spec").registry_auth(auth);
-        let answer: Value = resolve_image(call, resolve).body(spec)?.json().await?;
-        warn(&client::from_value::<Created>(answer)?.warnings);
-        let state = &known["UpdateStatus"]["State"];
-        let wish = wish(self.client, &id, state, &known["Spec"]).await?;
-        Ok((id, wish))
-    }
-
-    /// Waits until all services have converged.
-    async fn wait_for_all(mut self) -> Result<()> {
-        let mut failures = Vec::new();
-        for (name, (id, wish)) in &self.services {
-            let quiet = self.args.quiet;
-            let service = Followed {
-                id,
-                name: Some(name),
-                wish: *wish,
-            };
-            match progress::wait(self.client, service, quiet, self.stop.as_mut()).await {
-                Ok(Outcome::Converged) => {}
-                Ok(Outcome::Stopped(Stop::TimeIsUp, last)) => {
-                    failures.push(format!("{name} was not ready in time: {}", last.overall));
-                    break;
-                }
-                Ok(Outcome::Stopped(Stop::Interrupted, _)) => {
-                    let stack = &self.args.stack;
-                    output::diagnostic(&format!(
-                        "Operation continuing in background.\n\
-                         Use `orchctl stack ps {stack}` to check progress."
-                    ));
-                    break;
-                }
-                Err(error) => failures.push(format!("{name}: {error}")),
-            }
-        }
-        fail_with(failures)
-    }
+    fail_with(failures)
 }
-
-/// Says when a deployed service runs next, and warns if no node allows its privileges.
-pub async fn print_notices(client: &Client, service: &Service, id: &str) {
-    if let Some(fault) = &service.privileges {
-        // A daemon that is not orchd lists no hosts.
-        let call = client.get("/orch/why").query("of", id);
-        let reasons: Reasons = call.json().await.unwrap_or_default();
-        if all_refuse_privileges(&reasons.hosts) {
-            output::diagnostic(&fault.to_string());
-        }
-    }
-    if schedule::is_asked(&service.spec.labels) {
-        announce(client, id, &service.name).await;
-    }
-}
-
-/// Whether there are hosts, and none of them was started with the permission.
-fn all_refuse_privileges(hosts: &[Suitability]) -> bool {
-    !hosts.is_empty() && hosts.iter().all(|host| host.refuses_privileges)
-}
-
-/// Keeps what the files do not define, so that tasks without changes are not replaced. Returns
-/// whether the manager is to resolve the image's tag to a digest.
-pub fn keep_what_is_known(
-    spec: &mut ServiceSpec,
-    before: &ServiceSpec,
-    resolve: ResolveImage,
-) -> bool {
-    let is_same_image = before.labels.get(IMAGE) == spec.labels.get(IMAGE);
-    let (task, before) = (&mut spec.task_template, &before.task_template);
-    task.force_update = before.force_update;
-    let resolve = match resolve {
-        ResolveImage::Always => true,
-        ResolveImage::Changed => !is_same_image,
-        ResolveImage::Never => false,
-    };
-    if is_same_image && !resolve {
-        task.container_spec
-            .image
-            .clone_from(&before.container_spec.image);
-        // The manager got them together with the digest.
-        let platforms = &before.placement.platforms;
-        task.placement.platforms.clone_from(platforms);
-    }
-    resolve
-}
-
-/// Removes services that are no longer in the files.
-async fn prune(client: &Client, args: &StackDeploy, stack: &Stack) -> Result<()> {
-    for (name, known) in objects(client, "/services", &args.stack).await? {
-        if !stack.services.iter().any(|service| service.name == name) {
-            remove_one(client, ("service", "/services"), &name, &text(&known["ID"])).await?;
-        }
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests;

@@ -86,7 +86,10 @@ pub fn load(files: &ComposeFiles, variables: &Variables, interpolate: bool) -> R
     let files = sources
         .iter()
         .filter_map(|source| orch_stack_file::parse(*source).ok());
-    let ignored = Vec::from_iter(files.flat_map(|file| crate::stack::ignored_extensions(&file)));
+    let mut ignored = Vec::new();
+    for file in files {
+        ignored.extend(crate::stack::ignored_extensions(&file)?);
+    }
     for warning in document.warnings.iter().chain(&ignored) {
         output::diagnostic(&warning.to_string());
     }

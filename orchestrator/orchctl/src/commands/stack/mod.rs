@@ -1,10 +1,10 @@
 //! `stack ...`
 
 mod config;
-pub(super) mod deploy;
+mod deploy;
 pub(super) mod files;
+pub(super) mod notices;
 pub mod remade;
-pub(super) mod resources;
 pub(super) mod rights;
 pub(super) mod sleep_risks;
 
@@ -208,14 +208,6 @@ async fn until_removed(client: &Client, stack: &str) -> Result<()> {
     }
 }
 
-/// Waits until those tasks of a stack that are `meant` have ended.
-async fn until_ended(client: &Client, stack: &str, meant: impl Fn(&Task) -> bool) -> Result<()> {
-    while has_tasks(client, stack, &meant).await? {
-        tokio::time::sleep(POLL).await;
-    }
-    Ok(())
-}
-
 async fn has_tasks(client: &Client, stack: &str, meant: &impl Fn(&Task) -> bool) -> Result<bool> {
     let filters = filters::encode(&[of(stack)]).unwrap_or_default();
     let tasks: Vec<Task> = client
@@ -227,7 +219,7 @@ async fn has_tasks(client: &Client, stack: &str, meant: &impl Fn(&Task) -> bool)
     Ok(tasks.iter().any(runs))
 }
 
-pub(super) async fn remove_one(
+async fn remove_one(
     client: &Client,
     (noun, path): (&str, &str),
     name: &str,

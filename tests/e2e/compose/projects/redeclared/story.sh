@@ -21,10 +21,11 @@ compose up -d
 write 'internal: true, ipam: {config: [{subnet: 10.77.0.0/24}]}' "$(directory new)"
 for flag in -d --dry-run; do
     refused up $flag
-    said 'networks.default: network redeclared_default lacks "internal: true" and lacks "subnet'
     said 'volumes.data: volume redeclared_data on node n1 differs in driver_opts.device,'
 done
+shows redeclared_default '{{.Internal}}' false
 refused run --rm a true
+said 'networks.default: network redeclared_default lacks "internal: true" and lacks "subnet'
 compose restart
 write 'labels: {tier: back}' "$(directory new)"
 compose run --rm a ls /data/old
@@ -35,9 +36,17 @@ write 'name: redeclared_default-2, internal: true' "$volume"
 compose up -d
 inside a ls /data/new
 shows redeclared_default-2 '{{.Internal}}' true
-write 'name: redeclared_default-2' "$volume"
+
+# A network in use is replaced, unless the command leaves one of its services out.
+write 'name: redeclared_default-2, ipam: {config: [{subnet: 10.79.0.0/24}]}' "$volume"
+orchctl service create -d --name guest --network redeclared_default-2 --replicas 0 busybox:1.35
 refused up -d
-said 'still has "internal: true"'
+said 'still has "internal: true", and cannot be replaced, because service guest uses it'
+orchctl service rm guest
+compose up -d
+shows redeclared_default-2 '{{.Internal}}' false
+inside a ip address | grep 'inet 10.79.0.'
+inside a ls /data/new
 
 # The first network is unused now. Its successor keeps what an operator has set.
 orchctl network update --only none redeclared_default

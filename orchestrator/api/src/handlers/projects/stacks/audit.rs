@@ -1,5 +1,6 @@
 //! Describes a plan for the audit log, with the actions of the routes for single objects.
 
+use orch_api_types::orch::PlanAccepted;
 use orch_core::control::Command;
 use orch_core::control::stack::{DryRun, StackCommand, Submission};
 use orch_core::store::State;
@@ -11,24 +12,24 @@ use crate::access::caller::Caller;
 use crate::audit::{Change, changed_fields};
 use crate::error::ApiError;
 
-/// Hands a request to the leader, and notes its changes. Returns the ID of its plan.
+/// Hands a request to the leader, and notes its changes. Returns its plan with the warnings.
 pub(super) async fn submit(
     manager: &Control,
     caller: &Caller,
     submission: Submission,
-) -> Result<String, ApiError> {
+) -> Result<PlanAccepted, ApiError> {
     let state = manager.state();
     // If it fails here, the leader refuses it or has a newer state.
-    let parts = submission
-        .dry_run(&state, now())
-        .map(|tried| parts(&state, &tried));
+    let tried = submission.dry_run(&state, now());
     let command = Command::Stack(StackCommand::Submit(Box::new(submission)));
     let id = caller.run(manager, command).await?.unwrap_or_default();
-    if let Ok(parts) = parts {
-        let mut change = caller.change();
+    let mut warnings = Vec::new();
+    if let Ok(tried) = tried {
+        let (parts, mut change) = (parts(&state, &tried), caller.change());
         (change.is_without_effect, change.parts) = (parts.is_empty(), parts);
+        warnings = tried.warnings();
     }
-    Ok(id)
+    Ok(PlanAccepted { id, warnings })
 }
 
 /// One change for each step that is going to have an effect.
@@ -49,8 +50,16 @@ fn part(before: &State, after: &State, step: &Step) -> Option<Change> {
         objects: vec![step.name.clone()],
         ..Change::default()
     };
+    let is_new = step.effect == Some(Effect::Created);
     change.action = Some(match &step.action {
-        Action::Deploy { .. } if step.effect == Some(Effect::Created) => "service.create",
+        Action::Provide(Kind::Network) if is_new => "network.create",
+        Action::Provide(Kind::Network) => "network.restrict",
+        Action::ReplaceNetwork => "network.replace",
+        Action::Provide(Kind::Secret) if is_new => "secret.create",
+        Action::Provide(Kind::Secret) => "secret.update",
+        Action::Provide(Kind::Config) if is_new => "config.create",
+        Action::Provide(Kind::Config) => "config.update",
+        Action::Deploy { .. } if is_new => "service.create",
         Action::Deploy { .. } | Action::Start | Action::Stop => {
             let (old, new) = (
                 before.service_by_name(&step.name)?,
@@ -76,6 +85,8 @@ fn part(before: &State, after: &State, step: &Step) -> Option<Change> {
             "volume.remove"
         }
         Action::Await(_)
+        | Action::Provide(Kind::Service | Kind::Image)
+        | Action::TestTunnels
         | Action::ForgetData
         | Action::ForgetProject
         | Action::Save

@@ -4,11 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use http::Method;
 use orch_api_types::orch::NodeVolume;
-use orch_core::control::stack::{Submission, check_data_source, current_stack};
-use orch_core::store;
+use orch_core::control::stack::{check_data_source, current_stack};
 use orch_project::record::OwnedVolume;
-use orch_project::request::Operation;
-use orchd_cluster::manager::now;
 
 use crate::access::caller::Caller;
 use crate::context::Api;
@@ -66,16 +63,4 @@ pub(super) async fn directories(
         volume.name = volume.name.replacen(&source, &name, 1);
     }
     Ok(Json(volumes))
-}
-
-/// What the user of a branch should know about a request. The leader reports a refusal.
-pub(super) fn notices(state: &store::State, submission: &Submission) -> Vec<String> {
-    let operation = &submission.request.operation;
-    if !matches!(operation, Operation::Deploy(deployment) if deployment.branch.is_some()) {
-        return Vec::new();
-    }
-    submission
-        .dry_run(state, now())
-        .map(|tried| tried.branching.notices)
-        .unwrap_or_default()
 }

@@ -98,6 +98,6 @@ pub async fn roll_back(
         origin: submission.origin.clone(),
         services: submission.services.keys().cloned().collect(),
         notices,
-        id: audit::submit(manager, caller, submission).await?,
+        id: audit::submit(manager, caller, submission).await?.id,
     })
 }

@@ -76,6 +76,7 @@ impl ProjectBackup {
             rights: self.actor.rights.clone(),
             services: BTreeMap::new(),
             originals: BTreeMap::new(),
+            replacements: BTreeMap::new(),
             data: Some(Box::new(DataInput::Backup(stamp))),
         });
         let stored = StackPlan {

@@ -123,6 +123,7 @@ impl ProjectRestore {
             rights: self.actor.rights.clone(),
             services: services.specs,
             originals: BTreeMap::new(),
+            replacements: BTreeMap::new(),
             data: Some(Box::new(DataInput::Restore(RestoreInput {
                 volumes,
                 is_undo: self.order.source == RestoreSource::Undo,

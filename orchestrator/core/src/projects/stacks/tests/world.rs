@@ -11,7 +11,7 @@ use orch_project::request::{Deployment, Operation, Request};
 
 use crate::base::ids::{NetworkId, PlanId};
 use crate::cluster::consensus::Group;
-use crate::control::stack::{StackCommand, Submission, current_stack};
+use crate::control::stack::{Resources, StackCommand, Submission, current_stack};
 use crate::control::{self, Actor, Command, ControlError};
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::stack::PlannedService;
@@ -121,6 +121,7 @@ impl World {
                 stop_timeout_seconds: None,
             },
             services: BTreeMap::new(),
+            resources: Resources::default(),
             actor: self.actor.clone(),
             origin: Origin::default(),
             outages: BTreeMap::new(),

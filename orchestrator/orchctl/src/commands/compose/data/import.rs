@@ -1,8 +1,8 @@
 //! Streams a data directory of any size into its new volume, with times, owners and hard links.
 //!
 //! The archive goes into the container of a job that mounts the volume and never starts. Until it
-//! is complete, a config marks the volume, so that no later `up` starts a task on a part of the
-//! data. The marker is also a lock: a project has one import at a time.
+//! is complete, the project's record says so, and the leader gives the volume to no other service.
+//! A project has one such job, and so one import at a time.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,76 +14,47 @@ use orch_api_types::orch::NodeVolume;
 use orch_api_types::{ContainerSpec, Job, Labels, Mode, Mount, ServiceSpec, TaskSpec};
 use orch_common::labels::container::{ATTACHED, NO_NETWORK};
 use orch_common::labels::placement::GROUP;
+use orch_project::Names;
 use orch_project::graph::Graph;
-use orch_project::hint;
-use orch_project::labels::KEPT;
-use orch_project::request::{Operation, Removal};
-use serde_json::{Value, json};
+use orch_project::request::{Deployment, Operation, Removal, Verb};
 
-use crate::client::{Files, credentials, segment};
+use crate::client::{Files, segment};
 use crate::commands::compose::deploy::host::REPORT_TIMEOUT;
 use crate::commands::compose::deploy::task::until;
+use crate::commands::compose::plans::{self, Submission};
 use crate::commands::compose::stored::StoredProject;
-use crate::commands::compose::{Cluster, deployed, plans};
+use crate::commands::compose::{Cluster, deployed};
 use crate::commands::fail_with;
 use crate::poll::poll_until;
 
-use crate::model::Created;
+use crate::model::Service;
 use crate::project::directory::{Directory, shown};
-use crate::project::{DIRECTORY, ONE_OFF, OVERLAID, PROJECT, Project, cluster_name};
+use crate::project::{DIRECTORY, ONE_OFF, OVERLAID, Project, cluster_name};
 use crate::shell::Signals;
 use crate::stack::{NAMESPACE, Stack};
 use crate::{copy, output};
 
-/// Label of the marker: the name of the incomplete volume.
-const INCOMPLETE: &str = "orchctl.compose.incomplete";
 /// Where the job mounts the volume, below its root.
 const TARGET: &str = "orchctl-import";
 
-/// The name of the job, and of the marker, which outlives `down`.
+/// The name of the job.
 fn name(project: &str) -> String {
     cluster_name(project, "orchctl-import")
 }
 
-/// The volume that the marker names, if there is one.
-async fn marked(cluster: &Cluster, project: &str) -> Result<Option<String>> {
-    let filters = json!({"label": [format!("{PROJECT}={project}"), INCOMPLETE]}).to_string();
-    let markers: Vec<Value> = cluster
-        .client
-        .get("/configs")
-        .query("filters", &filters)
-        .json()
-        .await?;
-    Ok(markers
-        .first()
-        .and_then(|marker| marker["Spec"]["Labels"][INCOMPLETE].as_str())
-        .map(str::to_owned))
-}
-
-/// Fails while the project has a marker. Only its own import or a person removes that: the import
-/// may still run, and a restored cluster can have the marker of one that has long been complete.
-pub async fn check(cluster: &Cluster, project: &Project) -> Result<()> {
-    let Some(volume) = marked(cluster, &project.name).await? else {
-        return Ok(());
-    };
-    let (name, mut steps) = (name(&project.name), Vec::new());
-    let services = cluster.services(&project.name).await?;
-    if let Some((job, _)) = services.iter().find(|(_, job)| job.spec.name == name) {
-        // Unlike `service rm`, this waits until the container has released the volume.
-        steps.push(hint::compose(&project.name, &format!("down {job}")));
+/// The volumes of killed imports that have been deleted since, according to all nodes.
+pub async fn cleaned_up(
+    cluster: &Cluster,
+    project: &Project,
+    stored: &StoredProject,
+) -> Result<Names> {
+    let mut volumes = Names::from_iter(stored.record.imports.keys().cloned());
+    if !volumes.is_empty() {
+        let found = deployed::volumes(cluster, project).await?;
+        let is_gone = |volume: &String| found.volumes.iter().all(|copy| copy.name != *volume);
+        volumes.retain(|volume| found.errors.is_empty() && is_gone(volume));
     }
-    let copies = deployed::volumes(cluster, project).await?.volumes;
-    if copies.iter().any(|copy| copy.name == volume) {
-        steps.push(format!(
-            "orchctl volume rm {volume}  # skip this if services have used the volume"
-        ));
-    }
-    steps.push(format!("orchctl config rm {name}"));
-    bail!(
-        "another command is importing data into the volume {volume}, or was killed while it did. \
-         If none is running, clean up and try again:\n  {}",
-        steps.join("\n  ")
-    )
+    Ok(volumes)
 }
 
 /// Imports a directory that has no volume on any node.
@@ -92,18 +63,11 @@ pub async fn run(
     (project, stack): (&Project, &Stack),
     directory: &Path,
 ) -> Result<()> {
-    let (client, volume) = (&cluster.client, project.volume_of(directory));
+    let volume = project.volume_of(directory);
     let failure = || format!("cannot import {}", shown(directory));
     let mut signals = Signals::ending()?;
-    let marker = mark(cluster, project, &volume).await?;
-    let unmark = || client.delete(&format!("/configs/{marker}")).done();
-    let job = match create_job(cluster, (project, stack), &volume).await {
-        Ok(job) => job,
-        Err(error) => {
-            unmark().await?;
-            return Err(error.context(failure()));
-        }
-    };
+    let job = create_job(cluster, (project, stack), &volume).await;
+    let job = job.with_context(failure)?;
     output::line(&format!(
         "Importing {} into the volume {volume}",
         shown(directory)
@@ -112,30 +76,8 @@ pub async fn run(
         uploaded = upload(cluster, &job, &project.directories[directory]) => uploaded,
         _ = signals.next() => Err(anyhow!("it was interrupted")),
     };
-    let cleaning = async {
-        let mut removal = Removal {
-            services: [name(&project.name)].into(),
-            ..Removal::default()
-        };
-        if uploaded.is_err() {
-            removal.volumes.insert(volume.clone());
-        }
-        let prepare = async || {
-            let stored = StoredProject::read(client, &project.name).await?;
-            Ok(plans::Submission::new(
-                stored,
-                Operation::Remove(removal.clone()),
-                Graph::default(),
-            ))
-        };
-        Box::pin(plans::run(client, prepare)).await?;
-        if uploaded.is_ok() {
-            await_report(cluster, project, &volume).await?;
-        }
-        anyhow::Ok(unmark().await?)
-    };
-    let cleaned = cleaning.await;
-    let errors = [uploaded, cleaned].into_iter().filter_map(Result::err);
+    let ended = end(cluster, project, &volume, uploaded.is_ok()).await;
+    let errors = [uploaded, ended].into_iter().filter_map(Result::err);
     fail_with(
         errors
             .map(|error| format!("{}: {error:#}", failure()))
@@ -143,19 +85,40 @@ pub async fn run(
     )
 }
 
-/// Creates the marker, and returns its ID. Its name is unique, so only one command succeeds.
-async fn mark(cluster: &Cluster, project: &Project, volume: &str) -> Result<String> {
-    let labels =
-        json!({NAMESPACE: project.name, PROJECT: project.name, KEPT: "", INCOMPLETE: volume});
-    let marker = json!({"Name": name(&project.name), "Labels": labels, "Data": "Cg=="});
-    let call = cluster.client.post("/configs/create").body(&marker)?;
-    match call.json::<Created>().await {
-        Ok(created) => Ok(created.id),
-        Err(error) => {
-            check(cluster, project).await?;
-            Err(error.into())
-        }
+/// Removes the job, and releases the volume or else deletes it.
+async fn end(cluster: &Cluster, project: &Project, volume: &str, is_complete: bool) -> Result<()> {
+    let mut removal = Removal {
+        services: [name(&project.name)].into(),
+        ..Removal::default()
+    };
+    if !is_complete {
+        removal.volumes.insert(volume.to_owned());
+        return submit(cluster, project, Operation::Remove(removal), None).await;
     }
+    submit(cluster, project, Operation::Remove(removal), None).await?;
+    await_report(cluster, project, volume).await?;
+    let release = Deployment {
+        verb: Verb::Run,
+        ended_imports: [volume.to_owned()].into(),
+        ..Deployment::default()
+    };
+    submit(cluster, project, Operation::Deploy(release), None).await
+}
+
+async fn submit(
+    cluster: &Cluster,
+    project: &Project,
+    operation: Operation,
+    job: Option<&ServiceSpec>,
+) -> Result<()> {
+    let prepare = async || {
+        let stored = StoredProject::read(&cluster.client, &project.name).await?;
+        let mut submission = Submission::new(stored, operation.clone(), Graph::default());
+        let specs = &mut submission.specs;
+        specs.extend(job.map(|job| (job.name.clone(), job.clone())));
+        submission.with_logins()
+    };
+    Box::pin(plans::run(&cluster.client, prepare)).await
 }
 
 /// Returns the job's ID. Fails if the volume may exist: another command may just have imported it.
@@ -179,9 +142,17 @@ async fn create_job(
     );
     let spec = job(&name(&project.name), stack, volume, &existing.volumes);
     let spec = spec.context("no service mounts it")?;
-    let auth = credentials(&spec.task_template.container_spec.image)?;
-    let call = cluster.client.post("/services/create").registry_auth(auth);
-    Ok(call.body(&spec)?.json::<Created>().await?.id)
+    let import = Deployment {
+        verb: Verb::Run,
+        services: [spec.name.clone()].into(),
+        import: Some(volume.to_owned()),
+        ..Deployment::default()
+    };
+    submit(cluster, project, Operation::Deploy(import), Some(&spec)).await?;
+    let call = cluster
+        .client
+        .get(&format!("/services/{}", segment(&spec.name)));
+    Ok(call.json::<Service>().await?.id)
 }
 
 /// A job that goes where the users of the volume will: it has the placement of one of them, and

@@ -1,121 +1,103 @@
-//! `--dry-run`: prints a plan, with what it would change and restart.
+//! `--dry-run`: prints the leader's plan, with what it would change and restart.
 
 use anyhow::Result;
-use orch_api_types::orch::{Preview, PreviewRequest};
-use orch_project::plan::{Action, Effect, Plan};
+use orch_api_types::orch::Preview;
+use orch_project::plan::{Action, Effect, Kind, Plan, Step};
 
-use crate::client::{Client, segment};
+use crate::client::Client;
 use crate::commands::compose::plans::Submission;
+use crate::commands::{fail_with, warn};
 use crate::output;
 use crate::spec::schedule;
-use crate::stack::{Stack, StoredFile};
 
-/// Prints the plan of a request without specs.
-pub fn removal(submission: &Submission) -> Result<()> {
-    print(submission, None)
+/// Fails if the leader would refuse the request.
+pub async fn print(client: &Client, submission: &Submission) -> Result<()> {
+    let preview = submission.preview(client).await?;
+    let refusals = preview.refusals.iter();
+    let refusals = refusals.map(|it| format!("{} {}: {}", it.kind.noun(), it.name, it.message));
+    fail_with(refusals.collect())?;
+    warn(&preview.warnings);
+    let steps = preview.plan.steps.iter();
+    let mut lines = steps.flat_map(|step| describe(submission, &preview, step));
+    Ok(lines.try_for_each(|line| output::line(&line))?)
 }
 
-/// Prints the plan that deploys a stack.
-pub async fn deployment(client: &Client, submission: &Submission, stack: &Stack) -> Result<()> {
-    let contents =
-        |files: &[StoredFile]| files.iter().filter_map(|file| file.spec.clone()).collect();
-    let request = PreviewRequest {
-        services: submission.specs.values().cloned().collect(),
-        secrets: contents(&stack.secrets),
-        configs: contents(&stack.configs),
-    };
-    let call = client.post_orch(&format!(
-        "/stacks/{}/preview",
-        segment(&submission.project.name)
-    ));
-    match call.body(&request)?.json().await {
-        Ok(preview) => print(submission, Some(&preview)),
-        Err(error) if error.is_refusal() => {
-            output::diagnostic(&format!(
-                "The manager cannot say which services change: {error}"
-            ));
-            print(submission, None)
+fn describe(submission: &Submission, preview: &Preview, step: &Step) -> Vec<String> {
+    let name = &step.name;
+    match &step.action {
+        Action::Provide(kind) if step.effect == Some(Effect::Created) => {
+            vec![format!("Would create {} {name}", kind.noun())]
         }
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn print(submission: &Submission, preview: Option<&Preview>) -> Result<()> {
-    let (mut plan, mut lines) = (submission.plan()?, Vec::new());
-    for (index, step) in plan.steps.clone().into_iter().enumerate() {
-        let name = step.name;
-        match step.action {
-            Action::Deploy { .. } => {
-                let changes = preview.map(|preview| changes(submission, preview, &mut plan, index));
-                if changes.as_ref().is_some_and(Vec::is_empty) {
-                    lines.push(format!("Service {name} is up to date"));
-                    continue;
-                }
-                lines.push(format!("Would deploy service {name}"));
-                let details = waits(&plan, index).chain(changes.unwrap_or_default());
-                lines.extend(details.map(|detail| format!("  {detail}")));
+        Action::Provide(Kind::Network) => vec![format!("Would set orch.only of network {name}")],
+        Action::Provide(kind) => vec![format!("Would update {} {name}", kind.noun())],
+        Action::ReplaceNetwork => {
+            vec![format!(
+                "Would stop the services on network {name}, and replace it"
+            )]
+        }
+        Action::Deploy { .. } => {
+            let changes = changes(submission, preview, step);
+            if changes.is_empty() {
+                return vec![format!("Service {name} is up to date")];
             }
-            Action::Remove(kind) => lines.push(format!("Would remove {} {name}", kind.noun())),
-            Action::RemoveVolumes(names) => lines.extend(
-                names
-                    .iter()
-                    .map(|name| format!("Would remove volume {name}")),
-            ),
-            Action::Start
-            | Action::Await(_)
-            | Action::Stop
-            | Action::ForgetData
-            | Action::ForgetProject
-            | Action::Save
-            | Action::Stage
-            | Action::Replace
-            | Action::Install => {}
+            let mut lines = vec![format!("Would deploy service {name}")];
+            let details = waits(&preview.plan, step).chain(changes);
+            lines.extend(details.map(|detail| format!("  {detail}")));
+            lines
         }
+        Action::Remove(kind) => vec![format!("Would remove {} {name}", kind.noun())],
+        Action::RemoveVolumes(names) => Vec::from_iter(
+            names
+                .iter()
+                .map(|name| format!("Would remove volume {name}")),
+        ),
+        Action::Start
+        | Action::Await(_)
+        | Action::TestTunnels
+        | Action::Stop
+        | Action::ForgetData
+        | Action::ForgetProject
+        | Action::Save
+        | Action::Stage
+        | Action::Replace
+        | Action::Install => Vec::new(),
     }
-    Ok(lines.iter().try_for_each(|line| output::line(line))?)
 }
 
-fn waits(plan: &Plan, index: usize) -> impl Iterator<Item = String> {
-    let step = &plan.steps[index];
-    step.needs
-        .iter()
-        .chain(&step.follows)
-        .filter_map(|earlier| {
-            Some(format!(
-                "waits until {} is {}",
-                plan.steps[*earlier].name,
-                plan.goal(*earlier)?.word()
-            ))
-        })
+fn waits(plan: &Plan, step: &Step) -> impl Iterator<Item = String> {
+    let earlier = step.needs.iter().chain(&step.follows);
+    earlier.filter_map(|index| {
+        let name = &plan.steps.get(*index)?.name;
+        Some(format!(
+            "waits until {name} is {}",
+            plan.goal(*index)?.word()
+        ))
+    })
 }
 
-/// What a step would do to its service. Notes a restart in the plan, for the dependents.
-fn changes(
-    submission: &Submission,
-    preview: &Preview,
-    plan: &mut Plan,
-    index: usize,
-) -> Vec<String> {
-    let name = &plan.steps[index].name;
-    let (Some(known), spec) = (preview.get(name), &submission.specs[name]) else {
+/// What a step would do to its service.
+fn changes(submission: &Submission, preview: &Preview, step: &Step) -> Vec<String> {
+    let (fields, spec) = (
+        preview.fields.get(&step.name),
+        submission.specs.get(&step.name),
+    );
+    let (Some(fields), Some(spec)) = (fields, spec) else {
         return vec!["creates it".to_owned()];
     };
+    let fields = fields
+        .iter()
+        .map(|it| it.trim_start_matches("TaskTemplate."));
+    let fields = Vec::from_iter(fields.filter(|field| *field != "ForceUpdate"));
     let mut changes = Vec::new();
-    if !known.fields.is_empty() {
-        let fields = known
-            .fields
-            .iter()
-            .map(|field| field.trim_start_matches("TaskTemplate."));
-        changes.push(format!("changes {}", Vec::from_iter(fields).join(", ")));
+    if !fields.is_empty() {
+        changes.push(format!("changes {}", fields.join(", ")));
     }
-    let restarts = known.restarts || plan.forces(index);
-    if schedule::is_asked(&spec.labels) {
+    if schedule::is_asked(&spec.labels) || step.effect == Some(Effect::Unchanged) {
         return changes;
     } else if spec.mode.is_job() {
         changes.push("runs it again".to_owned());
-    } else if restarts {
+    } else if step.effect != Some(Effect::Changed) {
         changes.push("restarts its tasks".to_owned());
     }
-    plan.steps[index].effect = restarts.then_some(Effect::Restarted);
     changes
 }

@@ -4,6 +4,7 @@ pub(super) mod attached;
 pub(super) mod branch;
 pub(super) mod build;
 pub(super) mod check;
+pub(super) mod draft;
 pub(super) mod dry_run;
 pub(super) mod ending;
 pub(super) mod env_files;

@@ -1,7 +1,7 @@
 //! Checks, builds and uploads a project, for `up`, `run` and `restart`.
 //!
-//! The project is checked before anything is built or sent. It is checked again with its images,
-//! which bring their platforms and volumes, before a service, network or secret changes.
+//! The leader tries the deployment before anything is built or sent. It tries it again with the
+//! images, which bring their platforms and volumes, before files are uploaded or imported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,9 +11,11 @@ use anyhow::Result;
 use jiff::Timestamp;
 use orch_api_types::ServiceSpec;
 use orch_content::Digest;
+use orch_project::Names;
 use orch_project::branch::BranchRequest;
 
 use super::check::Problems;
+use super::draft::Draft;
 use super::ending::Ending;
 use super::host::{self, Home};
 use super::orphans::{Handling, Orphans};
@@ -24,11 +26,9 @@ use crate::commands::compose::data::files::{self, Deployed, Files};
 use crate::commands::compose::data::given_path::GivenPaths;
 use crate::commands::compose::data::{import, volume_drivers};
 use crate::commands::compose::images::{self, Build, Images, Wishes};
-use crate::commands::compose::networks::Networks;
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
 use crate::commands::compose::{Cluster, deployed, read_stack, read_valid_part};
-use crate::commands::stack::resources::FileIds;
 use crate::commands::{fail_with, image, warn};
 use crate::model::Service;
 use crate::output;
@@ -63,7 +63,11 @@ pub struct Prepared {
     pub branch: Option<BranchRequest>,
     /// The node's paths that `run --volume` mounts.
     pub given_paths: Option<GivenPaths>,
-    pub networks: Networks,
+    /// The names of the networks that are internal after the deployment.
+    pub internal_networks: Names,
+    /// See [`Draft::one_off`].
+    one_off: Option<String>,
+    ended_imports: Names,
     files: Files,
     /// The directories of the selected services.
     directories: BTreeSet<PathBuf>,
@@ -85,7 +89,9 @@ struct Survey<'a> {
     home: Option<Home>,
     orphans: Vec<String>,
     images: Images<'a>,
-    networks: Networks,
+    internal_networks: Names,
+    one_off: Option<String>,
+    ended_imports: Names,
 }
 
 impl<'a> Survey<'a> {
@@ -100,7 +106,10 @@ impl<'a> Survey<'a> {
     ) -> Result<Self> {
         problems.note(project.check(selected));
         problems.note(Ending::of(project, args));
-        let (stored, mut deployed) = read_between_imports(cluster, project, problems).await?;
+        let stored = StoredProject::read(&cluster.client, &project.name).await?;
+        problems.extend(&stored.record.unreadable);
+        let ended_imports = import::cleaned_up(cluster, project, &stored).await?;
+        let mut deployed = deployed::read(cluster, project, &stored).await?;
         let existing_volumes = deployed.volumes.len();
         let branch =
             branch::prepare(&cluster.client, args, &stored, project, &mut deployed).await?;
@@ -144,7 +153,9 @@ impl<'a> Survey<'a> {
             home,
             orphans: orphans.removed,
             images,
-            networks: Networks::default(),
+            internal_networks: Names::new(),
+            ended_imports,
+            one_off: (purpose == Purpose::OneOff).then(|| project.cluster_name(&args.services[0])),
         };
         if purpose != Purpose::Restart {
             problems.note(tool.check_env_files(selected));
@@ -170,19 +181,31 @@ impl<'a> Survey<'a> {
         mut stack: Stack,
         problems: &mut Problems,
     ) -> Result<()> {
-        stack = branch::for_checks(stack, self.branch.as_ref());
-        self.networks = Networks::plan(&cluster.client, project, &stack, purpose).await?;
-        self.networks.mark_shared(&mut stack);
-        warn(&self.networks.warnings);
-        problems.extend(&self.networks.refusals);
-        let ports = exposure(&self.stored, &self.networks).apply(project, &mut stack);
-        if purpose != Purpose::OneOff {
-            warn(&ports.notices);
-            problems.extend(ports.refusals);
-        }
+        let unexposed = stack.clone();
+        self.internal_networks = check::internal_networks(&cluster.client, &stack).await?;
+        exposure(&self.stored, &self.internal_networks).apply(project, &mut stack);
         let rights = check::rights(cluster, project, &stack, &self.images).await;
         if problems.note(rights).is_none() {
             return Ok(());
+        }
+        let draft = Draft {
+            project,
+            stack: &stack,
+            stored: &self.stored,
+            orphans: &self.orphans,
+            branch: self.branch.as_ref(),
+            one_off: self.one_off.as_deref(),
+            ended_imports: &self.ended_imports,
+        };
+        if let Some(findings) = problems.note(check::run(&cluster.client, &draft).await) {
+            problems.extend(findings.refusals);
+            self.internal_networks = findings.internal_networks;
+        }
+        stack = unexposed;
+        let ports = exposure(&self.stored, &self.internal_networks).apply(project, &mut stack);
+        if purpose != Purpose::OneOff {
+            warn(&ports.notices);
+            problems.extend(ports.refusals);
         }
         let conflicts = volume_drivers::conflicts(project, &stack, &self.deployed)?;
         // A one-off task is the way to get the data out of such a volume.
@@ -193,8 +216,6 @@ impl<'a> Survey<'a> {
         }
         let specs = stack.services.iter().map(|service| &service.spec);
         problems.extend(data_apart(specs, &self.deployed.volumes));
-        let frees_ports = !self.orphans.is_empty();
-        problems.note(check::run(cluster, project, &stack, frees_ports).await);
         Ok(())
     }
 }
@@ -228,29 +249,21 @@ impl Prepared {
             home,
             orphans,
             mut images,
-            networks,
+            internal_networks,
+            one_off,
+            ended_imports,
         } = problems.finish(survey)?;
-        let checked_images = plan.images.clone();
         if purpose != Purpose::Restart {
             let provided = images.provide((&tool, &project), &selected, &deployed.services);
             plan.images.extend(provided.await?);
         }
         let mut stack = read_stack(&project, &project.stack(&selected, &plan)?)?;
-        exposure(&stored, &networks).apply(&project, &mut stack);
-        if purpose != Purpose::Restart {
-            let frees_ports = !orphans.is_empty();
-            let stack = branch::for_checks(stack.clone(), branch.as_ref());
-            if plan.images == checked_images {
-                fail_with(check::refused_specs(cluster, &project, &stack, frees_ports).await?)?;
-            } else {
-                check::run(cluster, &project, &stack, frees_ports).await?;
-            }
-        }
+        exposure(&stored, &internal_networks).apply(&project, &mut stack);
         let directories = project.directories_of(&selected);
         let mut outline = changed_outline(&project, &stack, &plan, &deployed, home.as_ref());
         outline.extend(project.coverage(&plan).gaps(&selected));
         outline.extend(empty_volumes(&selected, &plan, &deployed));
-        Ok(Self {
+        let prepared = Self {
             given_paths: GivenPaths::find(&project, &stack, &plan, &deployed, home.as_ref()),
             project,
             stack,
@@ -260,15 +273,36 @@ impl Prepared {
             directories,
             home,
             orphans,
-            networks,
+            internal_networks,
+            one_off,
+            ended_imports,
             outline,
             pushed: images.pushed,
-        })
+        };
+        if purpose != Purpose::Restart {
+            fail_with(
+                check::run(&cluster.client, &prepared.draft())
+                    .await?
+                    .refusals,
+            )?;
+        }
+        Ok(prepared)
     }
 
-    /// Says what would happen to the project's networks and data.
+    pub fn draft(&self) -> Draft<'_> {
+        Draft {
+            project: &self.project,
+            stack: &self.stack,
+            stored: &self.stored,
+            orphans: &self.orphans,
+            branch: self.branch.as_ref(),
+            one_off: self.one_off.as_deref(),
+            ended_imports: &self.ended_imports,
+        }
+    }
+
+    /// Says what would happen to the project's data.
     pub fn describe(&self) -> Result<()> {
-        self.networks.describe()?;
         for directory in &self.files.imports {
             output::line(&format!("Would import {}", shown(directory)))?;
         }
@@ -286,7 +320,7 @@ impl Prepared {
             .given_directories(service, &self.files.shipments)
     }
 
-    /// Gives the cluster all that the specs refer to. That restarts no service of the project.
+    /// Uploads and imports the directories that the specs mount.
     pub async fn send(&mut self, cluster: &Cluster) -> Result<()> {
         self.files
             .warn_of_left_out(&self.project, &self.directories);
@@ -305,12 +339,6 @@ impl Prepared {
         let mut shipments = self.files.shipments.values();
         if shipments.any(|shipment| shipment.mode != Mode::ReadOnly) {
             deployed::report_writes(cluster, &self.stored).await?;
-        }
-        self.networks.apply(&cluster.client).await?;
-        let deployed = Vec::from_iter(self.stored.services.keys().map(String::as_str));
-        let files = FileIds::store(&cluster.client, &self.stack, &deployed).await?;
-        for service in &mut self.stack.services {
-            files.link(&mut service.spec);
         }
         Ok(())
     }
@@ -339,8 +367,8 @@ impl Prepared {
     }
 }
 
-fn exposure<'a>(stored: &'a StoredProject, networks: &'a Networks) -> Exposure<'a> {
-    let (deployed, internal) = (stored.specs(), &networks.internal);
+fn exposure<'a>(stored: &'a StoredProject, internal: &'a Names) -> Exposure<'a> {
+    let deployed = stored.specs();
     Exposure { deployed, internal }
 }
 
@@ -387,21 +415,6 @@ fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
         project.scale(&scale.service, scale.replicas)?;
     }
     Ok(project)
-}
-
-/// What the cluster has of the project. An import that ends or begins meanwhile would show a
-/// volume with a part of the data.
-async fn read_between_imports(
-    cluster: &Cluster,
-    project: &Project,
-    problems: &mut Problems,
-) -> Result<(StoredProject, Deployed)> {
-    let stored = StoredProject::read(&cluster.client, &project.name).await?;
-    problems.extend(&stored.record.unreadable);
-    let before = import::check(cluster, project).await;
-    let deployed = deployed::read(cluster, project, &stored).await?;
-    problems.note(before.and(import::check(cluster, project).await));
-    Ok((stored, deployed))
 }
 
 /// The plan with the deployed images. The `renewed` services get new anonymous volumes.

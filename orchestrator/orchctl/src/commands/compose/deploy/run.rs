@@ -8,12 +8,11 @@ use orch_common::labels::container::{ATTACHED, OWN_NAMES, PRE_STOP, REPLICA_NAME
 use orch_common::labels::sleep::AFTER;
 use orch_common::labels::volumes::POLICY;
 use orch_project::labels::{AUTO_REMOVE, RUN_NAME};
-use orch_project::request::{Deployment, Verb};
+use orch_project::request::Deployment;
 
 use super::env_files::read_variables;
 use super::prepare::Prepared;
 use super::task::until;
-use super::up;
 use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
 use crate::client::{self, Client, credentials, segment};
 use crate::commands::compose::data::copy_back::CopyBack;
@@ -23,7 +22,7 @@ use crate::commands::compose::{Cluster, has_terminal, plans};
 
 use crate::commands::{ports, task, warn};
 use crate::container_options::split_words;
-use crate::model::{Created, Service, Task};
+use crate::model::{Created, Service, StoredFile, Task};
 use crate::output;
 use crate::project::{ANONYMOUS, Exposure, MAX_NAME, ONE_OFF, literal};
 use crate::shell::{self, End, Session, Signals};
@@ -37,7 +36,8 @@ pub async fn run(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeRun) -> 
         check_name(client, name).await?;
     }
     let from_files = read_variables(&args.env_from_file)?;
-    let (spec, prepared) = deploy_dependencies(cluster, flags, args).await?;
+    let (mut spec, prepared) = deploy_dependencies(cluster, flags, args).await?;
+    link_files(client, &mut spec.task_template.container_spec).await?;
     let mut spec = one_off(spec, args)?;
     one_off_task(&mut spec.task_template, args)?;
     warn(&limit_ports(&mut spec, &prepared)?);
@@ -110,34 +110,28 @@ async fn deploy_dependencies(
         let name = prepared.project.cluster_name(key);
         confirm_ports(&cluster.client, &prepared, &name, args).await?;
         prepared.send(cluster).await?;
-        let service = prepared
-            .stack
-            .services
-            .extract_if(.., |service| service.name == name)
-            .next();
-        let awaited = prepared
-            .project
-            .graph()?
-            .0
-            .remove(&name)
-            .unwrap_or_default();
-        let mut submission = up::deploy(
-            &prepared,
-            Deployment {
-                verb: Verb::Run,
-                awaited,
-                ..Deployment::default()
-            },
-        )?;
-        // The volumes that only this service has must get their data too.
-        if let (Some(service), Some(_)) = (&service, &prepared.branch) {
-            submission.specs.insert(name, service.spec.clone());
-        }
-        own = service.map(|service| (service.spec, prepared));
+        let submission = prepared.draft().submission(Deployment::default())?;
+        let service = prepared.stack.services.iter().find(|it| it.name == name);
+        own = service.map(|it| it.spec.clone()).zip(Some(prepared));
         Ok(submission)
     };
     plans::run(&cluster.client, prepare).await?;
     own.with_context(|| format!("no such service: {key}"))
+}
+
+/// Fills in the IDs of the secrets and configs, which the plan has stored.
+async fn link_files(client: &Client, container: &mut ContainerSpec) -> Result<()> {
+    let id = async |path: &str, name: &str| {
+        let call = client.get(&format!("{path}/{}", segment(name)));
+        anyhow::Ok(call.json::<StoredFile>().await?.id)
+    };
+    for secret in &mut container.secrets {
+        secret.secret_id = id("/secrets", &secret.secret_name).await?;
+    }
+    for config in &mut container.configs {
+        config.config_id = id("/configs", &config.config_name).await?;
+    }
+    Ok(())
 }
 
 /// Checks the ports of the job for the service `name`, and those of its dependencies.
@@ -161,7 +155,7 @@ async fn confirm_ports(
 
 /// Gives the job's ports, which are all new, their defaults. Returns the notices about them.
 fn limit_ports(job: &mut ServiceSpec, prepared: &Prepared) -> Result<Vec<String>> {
-    let (deployed, internal) = (Vec::new(), &prepared.networks.internal);
+    let (deployed, internal) = (Vec::new(), &prepared.internal_networks);
     let found = Exposure { deployed, internal }.apply_to(job);
     ensure!(found.refusals.is_empty(), found.refusals.join("\n"));
     Ok(found.notices)

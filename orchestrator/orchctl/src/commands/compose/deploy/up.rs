@@ -1,19 +1,20 @@
 //! `compose up`.
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow};
 use orch_project::Names;
-use orch_project::request::{Deployment, Operation, Verb};
+use orch_project::request::{Deployment, Verb};
 
 use super::attached::{Attached, Since};
 use super::prepare::{Prepared, Purpose};
 use super::{branch, dry_run, safeguards};
-use crate::args::{ComposeUp, ProjectFlags, ResolveImage};
-use crate::client::{self, credentials};
+use crate::args::{ComposeUp, ProjectFlags};
+use crate::client::{self};
 use crate::commands::compose::data::files::Files;
 use crate::commands::compose::plans::{self, Submission};
 use crate::commands::compose::{Cluster, history};
-use crate::commands::stack::deploy::{keep_what_is_known, print_notices};
-use crate::commands::stack::remade::has_other_mode;
+use crate::commands::stack::notices::print_notices;
 use crate::commands::stack::sleep_risks::warn_of_risks;
 use crate::commands::{http, ports, warn};
 use crate::spec::schedule;
@@ -29,7 +30,7 @@ pub async fn run(
         let prepared = Prepared::new(cluster, flags, args, Purpose::DryRun).await?;
         print_warnings(cluster, &prepared).await;
         ports::confirm(client, &prepared.stack.specs(), true).await?;
-        dry_run::deployment(client, &request(&prepared, args)?, &prepared.stack).await?;
+        dry_run::print(client, &request(&prepared, args)?).await?;
         return prepared.describe();
     }
     let mut latest = None;
@@ -97,11 +98,15 @@ fn request(prepared: &Prepared, args: &ComposeUp) -> Result<Submission> {
     if args.force_recreate {
         deployment.forced = named(prepared, args)?;
     }
-    deployment.orphans.extend(prepared.orphans.iter().cloned());
     deployment.successors = safeguards::successors(prepared);
     Ok(Submission {
-        wait_timeout: args.wait_timeout,
-        ..deploy(prepared, deployment)?.with_stop_timeout(args.timeout.timeout)
+        wait_timeout: args
+            .wait_timeout
+            .map(|seconds| Duration::from_secs(seconds.into())),
+        ..prepared
+            .draft()
+            .submission(deployment)?
+            .with_stop_timeout(args.timeout.timeout)
     })
 }
 
@@ -113,34 +118,6 @@ fn named(prepared: &Prepared, args: &ComposeUp) -> Result<Names> {
         .iter()
         .map(|key| prepared.project.cluster_name(key))
         .collect())
-}
-
-/// Completes a deployment with the prepared services.
-pub fn deploy(prepared: &Prepared, mut deployment: Deployment) -> Result<Submission> {
-    deployment.branch = prepared.branch.clone().map(Box::new);
-    let (mut specs, mut logins) = (Vec::new(), Vec::new());
-    for service in &prepared.stack.services {
-        let (name, mut spec) = (&service.name, service.spec.clone());
-        if let Some(old) = prepared.stored.services.get(name) {
-            if has_other_mode(&old.spec.mode, &spec.mode) {
-                deployment.recreated.insert(name.clone());
-            } else {
-                keep_what_is_known(&mut spec, &old.spec, ResolveImage::Never);
-            }
-        }
-        let login = credentials(&spec.task_template.container_spec.image)?;
-        logins.extend(login.map(|login| (name.clone(), login)));
-        specs.push((name.clone(), spec));
-        deployment.services.insert(name.clone());
-    }
-    let mut submission = Submission::new(
-        prepared.stored.clone(),
-        Operation::Deploy(deployment),
-        prepared.project.graph()?,
-    );
-    submission.specs.extend(specs);
-    submission.logins.extend(logins);
-    Ok(submission)
 }
 
 /// Says when jobs run, where the data lives, and which URLs the project has.

@@ -1,24 +1,20 @@
 //! Submits a request for a project, and watches its plan to the end.
 
 mod report;
+mod submission;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow, bail};
-use orch_api_types::orch::{PlanAccepted, PlanRequest, PlanStatus};
-use orch_api_types::{Labels, ServiceSpec};
-use orch_project::graph::Graph;
+use anyhow::{Context as _, Result, bail};
+use orch_api_types::orch::{PlanAccepted, PlanStatus};
 use orch_project::labels::ONE_OFF;
-use orch_project::plan::Plan;
-use orch_project::planner;
-use orch_project::request::{Operation, Request, Verb};
 
 use report::Report;
+pub use submission::Submission;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
 use super::data::tracking::await_tracking;
-use super::stored::{StoredProject, await_deletion};
+use super::stored::await_deletion;
 use crate::client::{self, Client, segment};
 use crate::commands::warn;
 use crate::output;
@@ -32,53 +28,10 @@ const MAX_POLL: Duration = Duration::from_millis(250);
 /// How long no manager may respond, as during an election or a restart.
 pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request, with all that it was made from.
-pub struct Submission {
-    pub project: StoredProject,
-    pub request: Request,
-    /// The specs of the services that it deploys, by name.
-    pub specs: BTreeMap<String, ServiceSpec>,
-    /// Their registry logins.
-    pub logins: Labels,
-    /// `--wait-timeout`: the seconds after which the plan is canceled.
-    pub wait_timeout: Option<u32>,
-    /// The Git commit of the files, for the history.
-    pub commit: Option<String>,
-}
-
 /// The error of a command that Ctrl-C has ended.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Interrupted(String);
-
-impl Submission {
-    /// A request without specs and timeouts.
-    pub fn new(project: StoredProject, operation: Operation, dependencies: Graph) -> Self {
-        Self {
-            project,
-            request: Request {
-                operation,
-                dependencies,
-                stop_timeout_seconds: None,
-            },
-            specs: BTreeMap::new(),
-            logins: Labels::new(),
-            wait_timeout: None,
-            commit: None,
-        }
-    }
-
-    /// The same request with `--timeout`.
-    pub fn with_stop_timeout(mut self, seconds: Option<u32>) -> Self {
-        self.request.stop_timeout_seconds = seconds;
-        self
-    }
-
-    /// The plan that the leader makes for it too.
-    pub fn plan(&self) -> Result<Plan> {
-        planner::plan(&self.project.record, &self.request).map_err(|limit| anyhow!(limit))
-    }
-}
 
 /// Carries out what `prepare` asks for. Calls that again if the project has changed meanwhile.
 pub async fn run(
@@ -110,7 +63,7 @@ async fn unless_interrupted<T>(
 ) -> Result<T> {
     tokio::select! {
         biased;
-        _ = interrupts.recv() => Err(Interrupted("no service was changed".to_owned()).into()),
+        _ = interrupts.recv() => Err(Interrupted("the command was canceled before it was submitted".to_owned()).into()),
         result = work => Ok(result),
     }
 }
@@ -121,18 +74,16 @@ async fn attempt(
     submission: &Submission,
     interrupts: &mut Signal,
 ) -> Result<bool> {
-    let (plan, project) = (submission.plan()?, &submission.project);
-    // The job of a first `run` must not find other projects under the names of its own services.
-    let mut names = submission.request.dependencies.0.keys();
-    let declares_names =
-        plan.verb == Verb::Run && names.any(|name| !project.record.declared.contains(name));
-    if plan.steps.is_empty() && submission.specs.is_empty() && !declares_names {
+    let (operation, project) = (&submission.request.operation, &submission.project);
+    if operation.is_empty() && submission.specs.is_empty() {
         return Ok(true);
     }
-    let mut changed = Vec::from_iter(project.services.values());
+    let (mut changed, names) = (
+        Vec::from_iter(project.services.values()),
+        operation.services(),
+    );
     changed.retain(|service| {
-        !service.spec.labels.contains_key(ONE_OFF)
-            && plan.steps.iter().any(|step| step.name == service.spec.name)
+        !service.spec.labels.contains_key(ONE_OFF) && names.contains(&service.spec.name)
     });
     unless_interrupted(interrupts, await_tracking(client, &changed)).await?;
     let path = match submit(client, submission).await {
@@ -146,13 +97,7 @@ async fn attempt(
 /// Returns the plan's path.
 async fn submit(client: &Client, submission: &Submission) -> Result<String, client::Error> {
     let path = format!("/stacks/{}/plans", segment(&submission.project.name));
-    let body = PlanRequest {
-        version: submission.project.version,
-        request: submission.request.clone(),
-        services: Vec::from_iter(submission.specs.values()),
-        registry_auth: submission.logins.clone(),
-        commit: submission.commit.clone(),
-    };
+    let body = submission.body();
     let accepted: PlanAccepted = client.post_orch(&path).body(&body)?.json().await?;
     warn(&accepted.warnings);
     Ok(format!("{path}/{}", accepted.id))
@@ -170,10 +115,10 @@ async fn watch(
     path: &str,
     interrupts: &mut Signal,
 ) -> Result<()> {
-    let mut report = Report::new(client);
+    let mut report = Report::new(client, submission);
     let limit = submission
         .and_then(|submission| submission.wait_timeout)
-        .map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into()));
+        .unwrap_or(Duration::MAX);
     let is_interrupted = tokio::select! {
         ended = follow(client, path, &mut report) => {
             ended?;

@@ -9,6 +9,7 @@ use orch_project::Names;
 use orch_project::plan::{Action, Effect, Interruption, Kind, Plan, Step, StepState};
 use orch_project::request::Verb;
 
+use super::submission::Submission;
 use crate::client::{Client, LogStream, segment};
 use crate::commands::fail_with;
 use crate::model::Task;
@@ -21,6 +22,8 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Report<'a> {
     client: &'a Client,
+    /// The request, if this command has made it.
+    submission: Option<&'a Submission>,
     display: Display,
     /// The plan as it was last shown.
     plan: Plan,
@@ -29,10 +32,11 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(client: &'a Client) -> Self {
+    pub(super) fn new(client: &'a Client, submission: Option<&'a Submission>) -> Self {
         Self {
             client,
-            display: Display::new(false),
+            submission,
+            display: Display::new(submission.is_some_and(|it| it.is_quiet)),
             plan: Plan::default(),
             shown_waits: BTreeSet::new(),
         }
@@ -111,6 +115,17 @@ impl<'a> Report<'a> {
                 }
                 format!("{name}: {}", reached.summary)
             }
+            (Action::Provide(kind), Effect::Created) => format!("Creating {} {name}", kind.noun()),
+            (Action::Provide(Kind::Network), _) => format!("Setting orch.only of network {name}"),
+            (Action::Provide(kind), _) => format!("Updating {} {name}", kind.noun()),
+            (Action::ReplaceNetwork, _) => {
+                format!("Replacing network {name}, whose settings have changed")
+            }
+            (Action::Deploy { .. }, Effect::Changed) if self.plan.verb == Verb::Swarm => {
+                let known = self.submission.and_then(|it| it.project.services.get(name));
+                let id = known.map(|service| format!(" (id: {})", service.id));
+                format!("Updating service {name}{}", id.unwrap_or_default())
+            }
             (Action::Deploy { .. }, _) => match (self.plan.verb, effect) {
                 (Verb::Scale, _) => return Ok(()),
                 (Verb::Restart, _) => format!("Restarting service {name}"),
@@ -158,6 +173,8 @@ impl<'a> Report<'a> {
             Action::Await(_) if is_needed => format!("dependency failed to start: {name}"),
             Action::Await(_) => name.clone(),
             Action::Deploy { .. } | Action::Start => format!("service {name}"),
+            Action::Provide(kind) => format!("{} {name}", kind.noun()),
+            Action::ReplaceNetwork | Action::TestTunnels => format!("network {name}"),
             Action::Stop => format!("cannot stop service {name}"),
             Action::Remove(kind) => format!("cannot remove {} {name}", kind.noun()),
             Action::Save => format!("the backup is incomplete: cannot save volume {name}"),
@@ -175,7 +192,8 @@ impl<'a> Report<'a> {
             .plan
             .steps
             .iter()
-            .filter(|step| step.state == StepState::Running && !step.handles_data());
+            .filter(|step| step.state == StepState::Running && !step.handles_data())
+            .filter(|step| step.action != Action::TestTunnels);
         let lines = running.map(|step| {
             let name = &step.name;
             if step.stops_tasks() {
@@ -236,7 +254,24 @@ impl<'a> Report<'a> {
             };
             errors.push(format!("Not {what}: {}{advice}", skipped.join(", ")));
         }
+        errors.extend(self.left_stopped());
         fail_with(errors)
+    }
+
+    /// Names the services that have stopped for a new network, and have not been deployed.
+    fn left_stopped(&self) -> Option<String> {
+        let mut names = Names::new();
+        for step in &self.plan.steps {
+            if step.action == Action::Stop && step.effect == Some(Effect::Changed) {
+                names.insert(step.name.clone());
+            } else if step.changes_service() && step.effect.is_some() {
+                names.remove(&step.name);
+            }
+        }
+        let is_left = self.plan.verb == Verb::Up
+            && self.plan.interruption != Some(Interruption::Superseded)
+            && !names.is_empty();
+        is_left.then(|| format!("Left stopped: {}", Vec::from_iter(names).join(", ")))
     }
 }
 

@@ -72,7 +72,7 @@ pub(crate) async fn down(
         Ok(submission.with_stop_timeout(args.timeout.timeout))
     };
     if is_dry_run {
-        return dry_run::removal(&prepare().await?);
+        return dry_run::print(client, &prepare().await?).await;
     }
     plans::run(client, prepare).await
 }
