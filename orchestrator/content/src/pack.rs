@@ -2,19 +2,22 @@
 //! owners. Times and hard links are left out, so that a fresh checkout has the same digest, unless
 //! the files may be data. The [`Packer`] also writes the exact archives of `cp`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read as _, Write};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use orch_units::{Blob, Digest};
-use serde::{Deserialize, Serialize};
 use tar::{EntryType, Header};
+use tempfile::NamedTempFile;
 
-use crate::at;
+use crate::manifest::{self, Access, Checkout, Content, Manifest, PAX_KEY, Role, key, path_of};
 use crate::store::Hasher;
 use crate::walk::{self, walk};
+use crate::{at, digest_of, invalid};
 
 /// Limit of the files' total size.
 pub const MAX_BYTES: u64 = 1 << 30;
@@ -28,6 +31,9 @@ pub const SINGLE_FILE: &str = "file";
 pub struct Tree {
     entries: Vec<Entry>,
     kept: Kept,
+    manifest: Option<Manifest>,
+    /// The archive with those files of the manifest that are not among the entries.
+    earlier: Option<Arc<NamedTempFile>>,
 }
 
 /// What an archive keeps of its files.
@@ -50,54 +56,24 @@ struct Entry {
     access: Access,
 }
 
-/// The mode and owner of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Access {
-    pub mode: u32,
-    pub uid: u32,
-    pub gid: u32,
-}
-
-impl Access {
-    pub(crate) fn of(metadata: &Metadata) -> Self {
-        Self {
-            mode: metadata.mode() & 0o7777,
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-        }
-    }
-
-    /// Without the checkout's owner and umask. Both still count if the file has another owner than
-    /// the checkout, or is not world-readable.
-    fn in_any_checkout(self, checkout: &Metadata, file: &Metadata) -> Self {
-        const OTHERS_READ: u32 = 0o004;
-        const GROUP_WRITES: u32 = 0o020;
-        const SET_GROUP_ID: u32 = 0o2000;
-        if (self.uid, self.gid) != (checkout.uid(), checkout.gid()) || self.mode & OTHERS_READ == 0
-        {
-            return self;
-        }
-        let inherited = if file.is_dir() { SET_GROUP_ID } else { 0 };
-        Self {
-            mode: self.mode & !(GROUP_WRITES | inherited),
-            uid: u32::MAX,
-            gid: u32::MAX,
-        }
-    }
-}
-
 impl Tree {
     /// Lists the files of `root`, which may be missing. Leaves out sockets, pipes and devices, and
     /// the contents of `excluded` directories. Fails with `FileTooLarge` as soon as a limit is
     /// exceeded.
     pub fn scan(root: &Path, excluded: &[PathBuf]) -> io::Result<Self> {
+        Self::scan_if(root, |path| {
+            !excluded.iter().any(|other| path.parent() == Some(other))
+        })
+    }
+
+    /// The same for the paths that are included, and whose parents are.
+    pub fn scan_if(root: &Path, is_included: impl Fn(&Path) -> bool) -> io::Result<Self> {
         let (mut tree, mut bytes) = (Self::default(), 0);
         if !root.try_exists().map_err(at(root))? {
             return Ok(tree);
         }
-        let is_included = |path: &Path| !excluded.iter().any(|other| path.parent() == Some(other));
         let entries = walk(root).sort_by_file_name().into_iter();
-        for found in entries.filter_entry(|found| is_included(found.path())) {
+        for found in entries.filter_entry(|found| found.depth() == 0 || is_included(found.path())) {
             let found = found.map_err(io::Error::other)?;
             let metadata = match found.depth() {
                 0 => fs::metadata(root).map_err(at(root))?,
@@ -141,6 +117,36 @@ impl Tree {
         self
     }
 
+    /// Makes its archive begin with a manifest. The files that only the manifest has are taken from
+    /// the `earlier` archive.
+    #[must_use]
+    pub fn with_manifest(mut self, manifest: Manifest, earlier: Option<NamedTempFile>) -> Self {
+        (self.manifest, self.earlier) = (Some(manifest), earlier.map(Arc::new));
+        self
+    }
+
+    /// Reads all files. `role` gets the absolute path of each entry.
+    pub fn manifest(
+        &self,
+        checkout: Checkout,
+        role: impl Fn(&Path) -> Role,
+    ) -> io::Result<Manifest> {
+        let mut entries = BTreeMap::new();
+        for entry in &self.entries {
+            let listed = manifest::Entry {
+                content: entry.content().map_err(at(&entry.path))?,
+                access: entry.access,
+                role: role(&entry.path),
+            };
+            entries.insert(key(&entry.name), listed);
+        }
+        Ok(Manifest {
+            checkout: Some(checkout),
+            entries,
+            ..Manifest::default()
+        })
+    }
+
     /// Whether the root is a file.
     pub fn is_file(&self) -> bool {
         self.entries
@@ -156,15 +162,17 @@ impl Tree {
 
     /// A digest that is the same for two checkouts of the same files. It leaves out Git's
     /// directories, and the owner and umask of the directory `checkout`.
-    pub fn fingerprint(&self, checkout: &Metadata) -> io::Result<Digest> {
+    pub fn fingerprint(&self, checkout: Checkout) -> io::Result<Digest> {
         let is_own = |entry: &&Entry| entry.name.iter().all(|part| part != ".git");
         let mut entries = Vec::from_iter(self.entries.iter().filter(is_own).cloned());
         for entry in &mut entries {
-            entry.access = entry.access.in_any_checkout(checkout, &entry.metadata);
+            entry.access = entry
+                .access
+                .in_any_checkout(checkout, entry.metadata.is_dir());
         }
         let plain = Self {
             entries,
-            kept: Kept::Content,
+            ..Self::default()
         };
         Ok(plain.blob()?.digest)
     }
@@ -179,11 +187,77 @@ impl Tree {
     /// Writes its archive.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut packer = Packer::new(out, self.kept);
+        let mut lacking = BTreeMap::new();
+        if let Some(manifest) = self.manifest.as_ref().filter(|it| !it.entries.is_empty()) {
+            let record = (PAX_KEY, &serde_json::to_vec(manifest)?[..]);
+            packer.archive.append_pax_extensions([record])?;
+            let own = BTreeSet::from_iter(self.entries.iter().map(|entry| key(&entry.name)));
+            lacking.extend(
+                manifest
+                    .entries
+                    .iter()
+                    .filter(|(key, _)| !own.contains(*key)),
+            );
+        }
         for entry in &self.entries {
             packer.append(entry).map_err(at(&entry.path))?;
         }
+        let earlier = self
+            .earlier
+            .as_ref()
+            .map(|file| file.reopen())
+            .transpose()?;
+        let places = earlier.as_ref().map(places_in).transpose()?;
+        for (key, entry) in lacking {
+            let place = places.as_ref().and_then(|places| places.get(key));
+            let path = path_of(if key.is_empty() { "." } else { key });
+            let appended = packer.append_earlier(&path, entry, earlier.as_ref().zip(place));
+            appended.map_err(at(&path))?;
+        }
         packer.finish().map(drop)
     }
+}
+
+impl Entry {
+    fn content(&self) -> io::Result<Content> {
+        Ok(if self.metadata.is_dir() {
+            Content::Directory
+        } else if self.metadata.is_symlink() {
+            let target = fs::read_link(&self.path)?;
+            Content::Link(digest_of(&mut target.as_os_str().as_bytes())?)
+        } else {
+            let mut file = File::open(&self.path)?.take(self.metadata.len());
+            Content::File(digest_of(&mut file)?)
+        })
+    }
+}
+
+/// Where an archive has a file's content or a link's target.
+#[derive(Debug, Clone)]
+struct Place {
+    offset: u64,
+    time: u64,
+    target: PathBuf,
+}
+
+/// By key. A hard link has the place of its original.
+fn places_in(archive: &File) -> io::Result<BTreeMap<String, Place>> {
+    let mut places = BTreeMap::new();
+    for entry in tar::Archive::new(archive).entries_with_seek()? {
+        let entry = entry?;
+        let own = Place {
+            offset: entry.raw_file_position(),
+            time: entry.header().mtime().unwrap_or(0),
+            target: entry.link_name()?.unwrap_or_default().into_owned(),
+        };
+        let place = match entry.header().entry_type() == EntryType::Link {
+            true => places.get(&key(&own.target)).cloned(),
+            false => Some(own),
+        };
+        let key = key(&PathBuf::from_iter(entry.path()?.components()));
+        places.extend(place.map(|place| (key, place)));
+    }
+    Ok(places)
 }
 
 /// Writes files, directories and symbolic links as a tar archive.
@@ -217,6 +291,40 @@ impl<W: Write> Packer<W> {
     /// Ends the archive.
     pub fn finish(self) -> io::Result<W> {
         self.archive.into_inner()
+    }
+
+    /// Adds an entry of a manifest, with the content that another archive has for it.
+    fn append_earlier(
+        &mut self,
+        name: &Path,
+        entry: &manifest::Entry,
+        source: Option<(&File, &Place)>,
+    ) -> io::Result<()> {
+        let mut header = Header::new_gnu();
+        header.set_mode(entry.access.mode);
+        header.set_uid(entry.access.uid.into());
+        header.set_gid(entry.access.gid.into());
+        header.set_mtime(source.map_or(0, |(_, place)| place.time));
+        header.set_size(0);
+        match (entry.content, source) {
+            (Content::Directory, _) => {
+                header.set_entry_type(EntryType::Directory);
+                self.archive.append_data(&mut header, name, io::empty())
+            }
+            (Content::Link(_), Some((_, place))) => {
+                header.set_entry_type(EntryType::Symlink);
+                self.archive.append_link(&mut header, name, &place.target)
+            }
+            (Content::File(blob), Some((mut file, place))) => {
+                header.set_size(blob.size);
+                file.seek(SeekFrom::Start(place.offset))?;
+                self.archive
+                    .append_data(&mut header, name, file.take(blob.size))
+            }
+            (Content::Link(_) | Content::File(_), None) => {
+                Err(invalid("the deployed archive does not have it"))
+            }
+        }
     }
 
     fn append(&mut self, entry: &Entry) -> io::Result<()> {

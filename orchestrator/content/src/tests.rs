@@ -1,5 +1,6 @@
 //! Tests of image archives and file archives.
 
+mod comparison;
 mod store;
 
 use std::ffi::OsStr;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::manifest::{Checkout, Role};
 use crate::pack::{MAX_BYTES, Tree};
 use crate::unpack::{Directory, Update, Wanted, Writes};
 use crate::{Blob, Store, digest_of, image};
@@ -79,6 +81,15 @@ fn image_has_the_same_blobs_however_its_layers_are_compressed() {
     }
 }
 
+fn checkout(root: &std::path::Path) -> Checkout {
+    let found = root.metadata().unwrap();
+    Checkout {
+        id: 1,
+        uid: found.uid(),
+        gid: found.gid(),
+    }
+}
+
 /// A project directory, and a volume that gets its files.
 struct Project {
     root: TempDir,
@@ -106,10 +117,11 @@ impl Project {
         self.ship_after(update, sync, || {})
     }
 
-    /// `meanwhile` runs after the volume was compared with its record.
-    fn ship_after(&self, update: Update, sync: u64, meanwhile: impl FnOnce()) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        Tree::scan(&self.local, &[])?.write(&mut bytes)?;
+    /// `meanwhile` runs whenever the archive is opened.
+    fn ship_after(&self, update: Update, sync: u64, meanwhile: impl Fn()) -> io::Result<()> {
+        let (tree, mut bytes) = (Tree::scan(&self.local, &[])?, Vec::new());
+        let manifest = tree.manifest(checkout(&self.local), |_| Role::Tracked)?;
+        tree.with_manifest(manifest, None).write(&mut bytes)?;
         let archive = blob(&bytes).digest;
         self.volume.update(
             &Wanted {
@@ -153,7 +165,7 @@ fn files_arrive_with_modes_links_and_odd_names_and_times_do_not_matter() {
 }
 
 #[test]
-fn update_replaces_and_removes_files_until_a_task_writes() {
+fn update_replaces_and_removes_files_beside_those_of_tasks() {
     let project = Project::with(&[("a", "1"), ("old/b", "1")]);
     project.ship(Update::UnlessWritten, 0).unwrap();
     fs::create_dir(project.volume.0.join("mount-point")).unwrap();
@@ -167,8 +179,6 @@ fn update_replaces_and_removes_files_until_a_task_writes() {
     assert!(!project.volume.is_unchanged());
     fs::write(project.local.join("a"), "3").unwrap();
     project.ship(Update::UnlessWritten, 0).unwrap();
-    assert_eq!(project.read("a").unwrap(), "2");
-    project.ship(Update::Always, 0).unwrap();
     assert_eq!(
         [project.read("a").unwrap(), project.read("upload").unwrap()],
         ["3", "data"]
@@ -400,7 +410,7 @@ fn fingerprint_ignores_git_and_the_umask_but_no_mode_that_a_task_depends_on() {
         fs::write(root.join("script"), "true").unwrap();
         fs::set_permissions(root.join("script"), Permissions::from_mode(mode)).unwrap();
         let tree = Tree::scan(root, &[]).unwrap();
-        tree.fingerprint(&root.metadata().unwrap()).unwrap()
+        tree.fingerprint(checkout(root)).unwrap()
     };
     let first = fingerprint(0o644);
     fs::create_dir(root.join(".git")).unwrap();

@@ -8,6 +8,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::Names;
 
+/// The names of the directories into which package managers and compilers write. A branch has its
+/// own, like its code.
+pub const LIBRARIES: [&str; 10] = [
+    "node_modules",
+    "bower_components",
+    ".next",
+    "vendor",
+    "bundle",
+    ".venv",
+    "venv",
+    "site-packages",
+    "deps",
+    "_build",
+];
+
 /// What a project's record says about its copied data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -135,17 +135,20 @@ impl Scene<'_> {
     fn keep_writes(&self) -> Result<()> {
         const READ: &str = "orchctl compose exec writer cat /pages/index /pages/upload";
         self.typed("orchctl compose exec writer sh -c 'echo uploaded >/pages/upload'")?;
-        let refusal = [
-            "./pages is data",
-            "on node n3",
-            "were not copied",
-            "--sync ./pages",
-        ];
         self.says(
-            "echo 'local two' >pages/index; orchctl compose up -d --force-recreate writer",
-            &refusal,
+            "echo 'local edit' >pages/index; orchctl compose up -d writer",
+            &["./pages lives in the volume", "on node n3"],
         )?;
-        self.says(READ, &["local one", "uploaded"])?;
+        self.says(READ, &["local edit", "uploaded"])?;
+        self.typed("orchctl compose exec writer sh -c 'echo changed >/pages/index'")?;
+        let before = self.tasks()?;
+        self.says(
+            "echo 'local two' >pages/index; ! orchctl compose up -d --force-recreate writer",
+            &["x-orch: {data: [./pages/index]}", "--sync ./pages"],
+        )?;
+        self.says("! orchctl compose rollback", &["a task has changed index"])?;
+        ensure!(self.tasks()? == before, "a refusal has replaced tasks");
+        self.says(READ, &["changed", "uploaded"])?;
         self.says(
             "orchctl compose up -d --sync ./pages writer </dev/null",
             &["overwrites these files", "pages/index"],

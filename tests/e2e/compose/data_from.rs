@@ -31,6 +31,7 @@ impl<'a> Scene<'a> {
              for d in named anonymous uploads; do
                  orchctl compose exec -T app sh -c \"echo $d >/$d/row\"
              done
+             orchctl compose exec -T app cp /named/row /code/cached
              orchctl compose exec -T cache touch /cache/row; echo branch >code/version",
             &[],
         )?;

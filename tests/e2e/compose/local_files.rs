@@ -28,47 +28,74 @@ fn installation_and_upgrade_scripts_behave_as_under_docker_compose_5() -> Result
 }
 
 #[test]
-fn every_command_says_that_writes_keep_local_edits_from_arriving() -> Result<()> {
-    const LINES: [&str; 2] = ["x-orch: {files: [./config]}", "x-orch: {data: [./config]}"];
-    in_lab(Options::swarm(1), |stage| {
+fn edits_arrive_beside_writes_and_every_command_names_what_does_not() -> Result<()> {
+    const LINE: &str = "x-orch: {data: [./config/app.conf]}";
+    const READ: &str = "orchctl compose exec -T app grep -r . /config /static";
+    in_lab(Options::swarm(2), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "edits")?;
         let typed =
             |script: &str| stage.typed(host, &project, &format!("exec </dev/null; {script}"));
-        typed("mkdir config static; echo old | tee config/app.conf >static/page")?;
+        stage.orchctl(host, "node update --availability pause n1")?;
+        typed("mkdir config static; echo old | tee config/app.conf static/key >static/page")?;
         typed("orchctl compose up -d --wait")?;
-        let unedited =
-            typed("orchctl compose exec -T app cp /static/page /config; orchctl compose start")?;
+        let unedited = typed("orchctl compose exec -T app true; orchctl compose start")?;
         ensure!(!unedited.contains("Warning"), "{unedited}");
 
-        typed("echo new | tee config/app.conf >static/page; orchctl compose stop")?;
-        let started = typed("orchctl compose start")?;
-        contains(&started, &LINES)?;
-        contains(&started, &["changes of ./static are not deployed"])?;
-        for command in [
-            "--dry-run up",
-            "up -d",
-            "restart",
-            "scale app=1",
-            "run --rm app true",
-        ] {
-            contains(&typed(&format!("orchctl compose {command}"))?, &LINES)?;
+        typed("echo new | tee config/app.conf >static/page")?;
+        for command in ["start", "scale app=1", "exec -T app true", "kill -s CONT"] {
+            let said = typed(&format!("orchctl compose {command}"))?;
+            contains(
+                &said,
+                &["./config/app.conf are not", "./static/page are not"],
+            )?;
         }
+        // Another checkout lacks one of the files.
+        let other = "mkdir -p ci/edits; cp -r config static *.yml ci/edits; cd ci/edits";
+        let said = typed(&format!(
+            "{other}; rm static/key; orchctl compose up -d; {READ}"
+        ))?;
+        contains(
+            &said,
+            &["app.conf:new", "log:started", "page:new", "key:old"],
+        )?;
 
-        let settle = |line: &str| {
-            typed(&format!(
+        typed("orchctl compose exec -T app sh -c 'echo task >/config/app.conf'")?;
+        typed("echo newer >config/app.conf")?;
+        for command in ["--dry-run up", "up -d", "restart", "run --rm app true"] {
+            contains(&typed(&format!("! orchctl compose {command}"))?, &[LINE])?;
+        }
+        contains(&typed(READ)?, &[LINE, "app.conf:task"])?;
+        for (line, content) in [
+            (LINE, "app.conf:task"),
+            ("x-orch: {files: [./config]}", "app.conf:newer"),
+        ] {
+            let settled = typed(&format!(
                 "sed -i /^x-orch/d *.yml; echo '{line}' >>docker-compose.yml
-                orchctl compose restart; orchctl compose exec -T app grep -H . /config/app.conf"
-            ))
-        };
-        for (line, content) in [(LINES[1], "app.conf:old"), (LINES[0], "app.conf:new")] {
-            let settled = settle(line)?;
+                orchctl compose restart; {READ}"
+            ))?;
             ensure!(
                 settled.contains(content) && !settled.contains("x-orch"),
                 "{settled}"
             );
         }
         Ok(())
+    })
+}
+
+#[test]
+fn run_before_the_first_up_prints_the_command_that_fetches_its_files() -> Result<()> {
+    in_lab(Options::swarm(1), |stage| {
+        let host = stage.host(1)?;
+        let project = project(host, "edits")?;
+        let said = stage.typed(
+            host,
+            &project,
+            "exec </dev/null
+            orchctl compose run --rm app sh -c 'echo port=1 >/config/app.ini' 2>said
+            cat said; grep '^  mkdir ' said >advice; sh -e advice; grep -r . config",
+        )?;
+        contains(&said, &["written to ./config/app.ini", "app.ini:port=1"])
     })
 }
 

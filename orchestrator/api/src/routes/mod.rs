@@ -25,6 +25,7 @@ use crate::handlers::monitoring::{metrics, problems, receivers};
 use crate::handlers::networking::forward;
 use crate::handlers::networking::{addresses, encryption, net, networks, ports};
 use crate::handlers::networking::{bans, certificates, https, prune};
+use crate::handlers::projects::files as shipped;
 use crate::handlers::projects::stack_volumes;
 use crate::handlers::projects::stacks;
 use crate::handlers::projects::{sleep, stack_rights};
@@ -209,7 +210,12 @@ fn of_projects() -> Router<Api> {
             "/orch/images",
             post(artifacts::push).delete(artifacts::remove),
         )
-        .route("/orch/files/{digest}", post(artifacts::push_files))
+        .route(
+            "/orch/files/{digest}",
+            get(shipped::archive).post(artifacts::push_files),
+        )
+        .route("/orch/files/{digest}/manifest", get(shipped::manifest))
+        .route("/orch/stacks/{name}/comparison", post(shipped::compare))
         .route("/orch/services/check", post(services::check))
         .route("/orch/stacks/check", post(stack_rights::check))
         .route("/orch/logs", post(merged_logs::read))

@@ -8,7 +8,7 @@ use crate::context::Api;
 use crate::engine::execs;
 use crate::handlers::monitoring::{metrics, usage};
 use crate::handlers::networking::{net, ports};
-use crate::handlers::projects::stack_volumes;
+use crate::handlers::projects::{files, stack_volumes};
 use crate::handlers::security::{audit as audit_log, remote_api};
 use crate::handlers::volumes;
 use crate::handlers::workloads::failed_logs;
@@ -33,6 +33,7 @@ pub fn router(api: Api) -> Router {
             stack_volumes::NODE_PATH,
             get(stack_volumes::list_here).delete(stack_volumes::remove_here),
         )
+        .route(files::NODE_PATH, post(files::compare_here))
         .merge(volumes::node_routes())
         .merge(bulk::source::routes());
     let track = from_fn_with_state(api.execs.clone(), execs::track);

@@ -6,20 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata, Permissions};
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::at;
-use crate::pack::Access;
+use crate::manifest::{Access, key};
 use crate::walk::{self, walk};
-
-/// A path in a record, with bytes outside of ASCII escaped. The root's is empty.
-pub(super) fn key(path: &Path) -> String {
-    path.as_os_str().as_bytes().escape_ascii().to_string()
-}
 
 /// A directory and the entries below it by relative path, each directory before its contents.
 pub(super) fn entries(root: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
@@ -29,7 +23,7 @@ pub(super) fn entries(root: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> 
     })
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Details {
     /// The owners and modes that the archive has.
     pub access: BTreeMap<String, Access>,
@@ -75,6 +69,19 @@ impl Details {
             }
         }
         Ok(())
+    }
+}
+
+/// Whether a file has an ACL or another extended attribute that a task can set. Archives have none.
+pub(super) fn has_attributes(path: &Path) -> bool {
+    const OF_TASKS: [&[u8]; 3] = [b"user.", b"system.posix_acl", b"security.capability"];
+    let mut names = [0; 1024];
+    match rustix::fs::llistxattr(path, &mut names[..]) {
+        Ok(size) => {
+            let mut names = names[..size].split(|byte| *byte == 0);
+            names.any(|name| OF_TASKS.iter().any(|start| name.starts_with(start)))
+        }
+        Err(error) => error == rustix::io::Errno::RANGE,
     }
 }
 

@@ -9,8 +9,8 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, ResolveFlags, Uid};
 use tar::EntryType;
 
-use super::details::key;
 use super::record::{Files, Stamp};
+use crate::manifest::key;
 use crate::{at, invalid};
 
 pub(super) fn extract(root: &OwnedFd, archive: impl Read) -> io::Result<Files> {

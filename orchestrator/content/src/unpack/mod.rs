@@ -1,40 +1,48 @@
 //! Keeps the files of an archive in a volume, and notices when a task writes to it.
 //!
-//! A record beside the volume's directory lists the files that came from the archive. An update
-//! touches only those, so files that tasks have created are never deleted.
+//! A record beside the volume's directory lists the files that came from archives. An update
+//! compares each file with that record and with the new version, so no write of a task is lost.
 //!
 //! Root writes here while containers may replace any directory with a symbolic link. Every path is
 //! therefore resolved by `openat2(2)`, which follows none.
 
+pub(crate) mod compare;
 mod details;
 mod extract;
 mod record;
 mod swap;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, BufReader, Read};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use orch_units::Digest;
 use rustix::fs::{self as sys, Mode, OFlags};
 use rustix::io::Errno;
 
-use details::{Details, key};
+use compare::{Action, Disk, New, Steps, compare};
+use details::{Details, entries};
 use extract::{open_entry, open_parent};
-use record::{Files, Record};
+use record::{Files, Record, Stamp};
 pub use record::{RECORD, Writes};
 use swap::Swap;
 
 use crate::at;
+use crate::manifest::{Comparison, Manifest, Role, key, parents};
+
+/// Bounds the time that a search for new files takes.
+const MAX_SEARCHED: usize = 500_000;
 
 /// What happens to a volume that has another version of the files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Update {
     /// It stays as it is.
     Never,
-    /// It is updated, unless a task has written to it.
+    /// It gets each shipped file that no task has changed.
     UnlessWritten,
-    /// It is updated.
+    /// It gets each shipped file.
     Always,
 }
 
@@ -112,47 +120,94 @@ impl Directory {
         self.record().is_ok_and(|record| record.matches(&self.0))
     }
 
+    /// What an update to this version would meet. Changes nothing.
+    pub fn compare(&self, manifest: &Manifest) -> io::Result<Comparison> {
+        let (record, mut found) = (self.record()?, Comparison::default());
+        if record.is_new {
+            return Ok(found);
+        }
+        for (key, step) in compare(&self.0, &record, manifest)? {
+            let keys = match step.action {
+                Action::Write | Action::Delete if step.disk == Disk::Directory => continue,
+                Action::Write | Action::Delete => &mut found.pending,
+                Action::Skip => &mut found.unsent,
+                Action::Conflict => &mut found.conflicts,
+                Action::Doubt => &mut found.doubtful,
+                Action::Adopt | Action::Keep | Action::Forget => continue,
+            };
+            keys.insert(key);
+        }
+        Ok(found)
+    }
+
+    /// The files that tasks have written since a time, in nanoseconds since 1970. Only the first
+    /// entries of a large volume are looked at.
+    pub fn written_since(&self, time: u64) -> io::Result<BTreeSet<String>> {
+        let record = self.record()?;
+        let written = entries(&self.0).take(MAX_SEARCHED).filter(|(path, found)| {
+            // A task can set the time of the last write, but not this one.
+            let changed =
+                i128::from(found.ctime()) * 1_000_000_000 + i128::from(found.ctime_nsec());
+            let is_mount_point = |it: &Details| it.mount_points.contains(&key(path));
+            (found.is_file() || found.is_symlink())
+                && changed >= time.into()
+                && !record.has(path, found)
+                && !record.details.as_ref().is_some_and(is_mount_point)
+        });
+        let keys = written.map(|(path, _)| key(&path));
+        Ok(keys.take(Comparison::MAX_WRITTEN).collect())
+    }
+
     /// Brings the files up to date, as far as `wanted` allows. `archive` is opened only if needed.
     pub fn update<R: Read>(
         &self,
         wanted: &Wanted,
-        archive: impl FnOnce() -> io::Result<R>,
+        archive: impl Fn() -> io::Result<R>,
     ) -> io::Result<()> {
         let swap = Swap::open(&self.0)?;
         let mut record = self.recover(&swap)?;
-        if !self.needs(&record, wanted) {
+        if !needs(&record, wanted) {
+            return Ok(());
+        }
+        let manifest = Manifest::read(BufReader::new(archive()?))?;
+        let is_sync = wanted.sync > record.sync;
+        let is_forced = is_sync || wanted.update == Update::Always;
+        // Without any manifest, nothing tells code from the files of a database.
+        let is_blind = manifest.checkout.is_none() && !record.knows_roles();
+        if is_blind && !is_forced && record.is_complete && !record.matches(&self.0) {
             return Ok(());
         }
         let staged = archive().and_then(|archive| swap.stage(BufReader::new(archive)));
-        // Staging takes time, in which a task may write.
-        if staged.is_err() || !self.needs(&record, wanted) {
-            return swap.finish(&record).and(staged.map(drop));
-        }
-        let is_sync = wanted.sync > record.sync;
-        (record.archive, record.staged) = (Digest::LOWEST, staged?);
-        let details = swap.keep_access(&record)?;
-        record.is_complete &= is_sync;
-        record.save(&self.0)?;
-        // A sync lists what it overwrites, and deletes nothing.
-        if !is_sync {
-            swap.remove_obsolete(&record)?;
-        }
-        swap.install(&record, is_sync || wanted.update == Update::Always)?;
-        swap.finish(&record)?;
-        let updated = Record {
-            archive: wanted.archive,
-            sync: record.sync.max(wanted.sync),
-            is_complete: true,
-            files: record.staged,
-            staged: Files::new(),
-            details: Some(details),
+        // After staging, which takes time in which a task may write.
+        let compared = staged.and_then(|files| Ok((files, compare(&self.0, &record, &manifest)?)));
+        let (mut staged, mut steps) = match compared {
+            Ok(compared) => compared,
+            Err(error) => return swap.finish(&record).and(Err(error)),
         };
-        updated.save(&self.0)
+        overrule(&mut steps, record.is_new, is_sync, is_forced);
+        let written = steps.iter().filter(|(_, it)| it.action == Action::Write);
+        let needed = written.flat_map(|(key, _)| parents(key).chain([key.as_str()]));
+        let needed = BTreeSet::from_iter(needed);
+        staged.retain(|key, _| needed.contains(key.as_str()));
+        let details = swap.keep_access(&record)?;
+        swap.retain(&staged)?;
+        (record.archive, record.staged) = (Digest::LOWEST, staged);
+        record.is_complete &= is_sync;
+        let obsolete = prepare(&mut record, &steps);
+        record.save(&self.0)?;
+        swap.remove(&obsolete, &record)?;
+        swap.install(&record, is_forced)?;
+        swap.finish(&record)?;
+        let placed = record.settle(&self.0)?.into_iter().collect();
+        conclude(&mut record, (&steps, &manifest), &placed, &details);
+        (record.archive, record.sync) = (wanted.archive, record.sync.max(wanted.sync));
+        (record.is_complete, record.is_new) = (true, false);
+        record.save(&self.0)
     }
 
     /// Whether [`Self::update`] would read the archive.
     pub fn is_outdated(&self, wanted: &Wanted) -> io::Result<bool> {
-        Ok(self.needs(&self.record()?, wanted))
+        Ok(needs(&self.record()?, wanted))
     }
 
     /// Cleans up after an interrupted update, and returns the record.
@@ -160,7 +215,7 @@ impl Directory {
         let mut record = self.record()?;
         swap.finish(&record)?;
         if !record.staged.is_empty() {
-            record.settle(&self.0);
+            record.settle(&self.0)?;
             record.save(&self.0)?;
         }
         Ok(record)
@@ -171,24 +226,97 @@ impl Directory {
         if let Some(record) = Record::load(&self.0) {
             return Ok(record);
         }
+        let is_new = fs::read_dir(&self.0).map_err(at(&self.0))?.next().is_none();
         Ok(Record {
             archive: Digest::LOWEST,
             sync: 0,
-            is_complete: fs::read_dir(&self.0).map_err(at(&self.0))?.next().is_some(),
+            is_complete: !is_new,
+            is_new,
             files: Files::new(),
+            entries: BTreeMap::new(),
             staged: Files::new(),
             details: None,
         })
     }
+}
 
-    fn needs(&self, record: &Record, wanted: &Wanted) -> bool {
-        let may_update = || match wanted.update {
-            Update::Never => false,
-            Update::UnlessWritten => record.matches(&self.0),
-            Update::Always => true,
+fn needs(record: &Record, wanted: &Wanted) -> bool {
+    !record.is_complete
+        || wanted.sync > record.sync
+        || (record.archive != wanted.archive && wanted.update != Update::Never)
+}
+
+/// A new volume gets all files, and so does a sync, which deletes none. A forced update writes all
+/// shipped files.
+fn overrule(steps: &mut Steps, is_new: bool, is_sync: bool, is_forced: bool) {
+    for step in steps.values_mut() {
+        step.action = match step.new {
+            New::Listed(_) if is_sync => Action::Write,
+            New::Listed(_) if is_new && step.disk != Disk::Changed => Action::Write,
+            New::Listed(new) if is_forced && new.is_shipped() => Action::Write,
+            New::Dropped | New::Lacking if is_sync => Action::Forget,
+            New::Listed(_) | New::Dropped | New::Lacking => step.action,
         };
-        !record.is_complete
-            || wanted.sync > record.sync
-            || (record.archive != wanted.archive && may_update())
+    }
+}
+
+/// Records the files that have the right content under another stamp. Returns the keys to remove.
+fn prepare(record: &mut Record, steps: &Steps) -> Vec<String> {
+    let mut obsolete = Vec::new();
+    for (key, step) in steps {
+        let Some(found) = &step.found else {
+            continue;
+        };
+        if step.disk == Disk::Intact || step.action == Action::Adopt {
+            record.files.insert(key.clone(), Stamp::of(found));
+        }
+        if let (New::Listed(new), Action::Adopt) = (step.new, step.action) {
+            record.entries.insert(key.clone(), new);
+        }
+        let has_other_type =
+            matches!(step.new, New::Listed(new) if new.is_directory() != found.is_dir());
+        if step.action == Action::Delete || (step.action == Action::Write && has_other_type) {
+            obsolete.push(key.clone());
+        }
+    }
+    obsolete
+}
+
+/// Records what each file is compared with next time. One that was not `placed` keeps its entry,
+/// so a conflict shows until it is settled.
+fn conclude(
+    record: &mut Record,
+    (steps, manifest): (&Steps, &Manifest),
+    placed: &BTreeSet<String>,
+    shipped: &Details,
+) {
+    let details = record.details.get_or_insert_default();
+    let mut take_access = |key: &str, access: Option<_>| match access {
+        Some(access) => details.access.insert(key.to_owned(), access),
+        None => details.access.remove(key),
+    };
+    take_access("", shipped.access.get("").copied());
+    for (key, step) in steps {
+        let is_taken = placed.contains(key) || matches!(step.action, Action::Adopt | Action::Doubt);
+        match step.new {
+            New::Listed(new) if is_taken => {
+                record.entries.insert(key.clone(), new);
+                take_access(key, shipped.access.get(key).copied());
+            }
+            New::Listed(new) if new.role == Role::Unknown => {}
+            New::Listed(new) => {
+                if let Some(old) = record.entries.get_mut(key) {
+                    old.role = new.role;
+                }
+            }
+            New::Lacking if manifest.entries.is_empty() => {}
+            // Its own checkout has deleted it, so a new volume would rightly lack it.
+            New::Lacking if matches!(step.base.role(), Role::Seed(id) if manifest.is_from(id)) => {}
+            New::Dropped | New::Lacking => {
+                record.files.remove(key);
+                record.entries.remove(key);
+                take_access(key, None);
+            }
+        }
     }
 }

@@ -9,8 +9,10 @@ use std::path::Path;
 use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::details::{Details, key};
+use super::compare::{Base, find};
+use super::details::{Details, has_attributes};
 use crate::at;
+use crate::manifest::{Entry, Role, key, path_of};
 use crate::walk::{self, walk};
 
 /// The record's file name.
@@ -26,7 +28,13 @@ pub(super) struct Record {
     pub sync: u64,
     /// False if an update must be resumed. A sync is resumed only if it is still requested.
     pub is_complete: bool,
+    /// Whether the volume has yet to be filled for the first time.
+    #[serde(default)]
+    pub is_new: bool,
     pub files: Files,
+    /// What the `files` were when they were put there. Releases before 0.7.0 did not record that.
+    #[serde(default)]
+    pub entries: BTreeMap<String, Entry>,
     /// The files of an update in progress, each of which may be in place already.
     #[serde(default, skip_serializing_if = "Files::is_empty")]
     pub staged: Files,
@@ -41,7 +49,7 @@ pub(super) struct Record {
 pub enum Writes {
     /// Nothing, so the archive can replace the volume.
     None,
-    /// They have added empty files or directories, or changed owners or modes. Updates keep that.
+    /// They have added empty files or directories, or changed owners, modes or attributes.
     Metadata,
     /// They have written, added, renamed or deleted files.
     Content,
@@ -81,6 +89,20 @@ impl Record {
         File::open(path.with_file_name("."))?.sync_all()
     }
 
+    pub(super) fn base(&self, key: &str) -> Base {
+        match (self.files.get(key), self.entries.get(key)) {
+            (None, _) => Base::None,
+            (Some(_), Some(entry)) => Base::Listed(*entry),
+            (Some(Some(_)), None) => Base::Unlisted,
+            (Some(None), None) => Base::Listed(Entry::unlisted_directory()),
+        }
+    }
+
+    /// Whether an archive with a manifest has ever reached the volume.
+    pub(super) fn knows_roles(&self) -> bool {
+        self.entries.values().any(|it| it.role != Role::Unknown)
+    }
+
     /// Whether a file is as orchd has made it.
     pub(super) fn has(&self, path: &Path, metadata: &fs::Metadata) -> bool {
         let (key, stamp) = (key(path), Stamp::of(metadata));
@@ -110,7 +132,9 @@ impl Record {
             if !self.has(path, &metadata) && (is_listed || !has_no_content) {
                 return Writes::Content;
             }
-            if !self.has_details(path, &metadata) {
+            if writes == Writes::None
+                && (!self.has_details(path, &metadata) || has_attributes(found.path()))
+            {
                 writes = Writes::Metadata;
             }
             missing -= usize::from(is_listed);
@@ -121,17 +145,16 @@ impl Record {
         }
     }
 
-    /// Records which staged files an interrupted update has put in place, and forgets the others.
-    pub(super) fn settle(&mut self, volume: &Path) {
-        let mut staged = std::mem::take(&mut self.staged);
-        for found in walk(volume).min_depth(1).into_iter().flatten() {
-            let key = key(found.path().strip_prefix(volume).unwrap_or(found.path()));
-            let actual = walk::metadata(&found)
-                .ok()
-                .map(|metadata| Stamp::of(&metadata));
-            if let Some(stamp) = staged.remove(&key).filter(|stamp| Some(*stamp) == actual) {
-                self.files.insert(key, stamp);
+    /// Records which staged files are in place, and forgets the others. Returns the former.
+    pub(super) fn settle(&mut self, volume: &Path) -> io::Result<Vec<String>> {
+        let (root, mut placed) = (File::open(volume)?.into(), Vec::new());
+        for (key, stamp) in std::mem::take(&mut self.staged) {
+            if find(&root, &path_of(&key))?.is_some_and(|found| Stamp::of(&found) == stamp) {
+                self.files.insert(key.clone(), stamp);
+                self.entries.remove(&key);
+                placed.push(key);
             }
         }
+        Ok(placed)
     }
 }

@@ -14,9 +14,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{self as sys, AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 
-use super::details::{Details, entries, key};
+use super::compare::find;
+use super::details::{Details, entries};
 use super::extract::{extract, open_entry, open_parent};
-use super::record::{Files, Record};
+use super::record::{Files, Record, Stamp};
+use crate::manifest::{key, path_of};
 use crate::{at, open_for_writing};
 
 /// Beside the volume's directory, where no container can reach them.
@@ -50,25 +52,41 @@ impl Swap {
         Ok(files)
     }
 
-    /// Gives the staged files the owners and modes that tasks have set. Returns the details for the
-    /// next record.
+    /// Gives the staged files the owners and modes that tasks have set. Returns those that the
+    /// archive has.
     pub(super) fn keep_access(&self, record: &Record) -> io::Result<Details> {
-        let mut next = Details::of(&self.incoming);
+        let shipped = Details::of(&self.incoming);
         if let Some(details) = &record.details {
             details.carry_over(&self.volume, &self.incoming)?;
-            next.mount_points.clone_from(&details.mount_points);
         }
-        Ok(next)
+        Ok(shipped)
     }
 
-    /// Removes the files that only the old archive had, unless a task has changed them.
-    pub(super) fn remove_obsolete(&self, record: &Record) -> io::Result<()> {
-        let mut obsolete = list(&self.volume);
-        obsolete.retain(|(path, metadata)| {
-            let successor = record.staged.get(&key(path));
-            let has_same_type = successor.is_some_and(|new| new.is_none() == metadata.is_dir());
-            record.has(path, metadata) && !has_same_type
-        });
+    /// Discards all staged files but the `wanted` ones.
+    pub(super) fn retain(&self, wanted: &Files) -> io::Result<()> {
+        for (path, staged) in list(&self.incoming).into_iter().rev() {
+            match (wanted.contains_key(&key(&path)), staged.is_dir()) {
+                (true, _) => {}
+                (false, true) => fs::remove_dir(self.incoming.join(path))?,
+                (false, false) => fs::remove_file(self.incoming.join(path))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// What the volume has at these keys.
+    fn listing<'a>(&self, keys: impl Iterator<Item = &'a String>) -> io::Result<Listing> {
+        let mut listing = Listing::new();
+        for path in keys.map(|key| path_of(key)) {
+            listing.extend(find(&self.root, &path)?.map(|found| (path, found)));
+        }
+        Ok(listing)
+    }
+
+    /// Removes what is at these sorted keys, unless a task has changed it.
+    pub(super) fn remove(&self, keys: &[String], record: &Record) -> io::Result<()> {
+        let mut obsolete = self.listing(keys.iter())?;
+        obsolete.retain(|(path, metadata)| record.has(path, metadata));
         for (path, _) in obsolete.iter().filter(|(_, found)| !found.is_dir()) {
             let aside = self.outgoing.join(path);
             fs::create_dir_all(aside.with_file_name(""))?;
@@ -88,10 +106,13 @@ impl Swap {
     pub(super) fn install(&self, record: &Record, is_forced: bool) -> io::Result<()> {
         let in_use = match is_forced {
             true => BTreeSet::new(),
-            false => self.in_use(&list(&self.volume))?,
+            false => self.in_use(&self.listing(record.staged.keys())?)?,
         };
         let staged_root = fs::metadata(&self.incoming)?;
-        copy_owner_and_mode(&staged_root, &self.root)?;
+        // Without details, as after an import, the owner and mode may be a task's.
+        if is_forced || record.is_new || record.details.is_some() {
+            copy_owner_and_mode(&staged_root, &self.root)?;
+        }
         let mut directories = Listing::new();
         for (path, staged) in list(&self.incoming) {
             let (parent, name) = match open_parent(&self.root, &path) {
@@ -100,16 +121,18 @@ impl Swap {
             };
             let found = open_entry(&parent, name, OFlags::PATH).ok();
             let found = found.and_then(|found| File::from(found).metadata().ok());
+            let old = record.files.get(&key(&path));
             let is_untouched = match &found {
                 Some(found) => {
-                    let is_empty = found.len() == 0 && !record.files.contains_key(&key(&path));
-                    (record.has(&path, found) || is_empty || found.is_dir())
+                    let is_empty = found.is_file() && found.len() == 0 && old.is_none();
+                    let is_new_directory = found.is_dir() && record.is_new;
+                    let is_own = old == Some(&Stamp::of(found));
+                    (is_own || is_empty || is_new_directory)
                         && found.is_dir() == staged.is_dir()
                         && !in_use.contains(&found.ino())
                 }
-                // An entry of another type was removed as obsolete.
-                None => (record.files.get(&key(&path)))
-                    .is_none_or(|old| old.is_none() != staged.is_dir()),
+                // A directory in place of a file was removed as obsolete.
+                None => staged.is_dir() || old.is_none_or(Option::is_none),
             };
             let source = self.incoming.join(&path);
             let placed = if !is_forced && !is_untouched {

@@ -61,7 +61,7 @@ impl State {
     }
 
     /// The tasks that mount a local volume with this name, ended ones included.
-    pub(crate) fn tasks_mounting(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> + use<'_> {
+    pub fn tasks_mounting(&self, name: &str) -> impl Iterator<Item = &Arc<Task>> + use<'_> {
         index::of(&self.index.mounting, name.to_owned(), TaskId::LOWEST)
             .filter_map(|id| self.task(id))
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use orch_api_types::orch::NodeVolume;
 use orch_common::labels::files::FILES_MODE;
 use orch_project::Names;
+use orch_project::branch::LIBRARIES;
 
 use super::Project;
 use super::directory::Kind;
@@ -27,7 +28,7 @@ impl Project {
     }
 
     /// Whether a directory of the source is data to this project. `volume` has the name that its
-    /// copy would get. A branch must run its own code, even if the source has written beside that.
+    /// copy would get. A branch gets its shipped files on top of that, but not its libraries.
     pub fn copies_directory(&self, volume: &NodeVolume) -> bool {
         let is_written = !volume.unchanged && !volume.only_metadata_changed;
         let is_data = match volume.labels.get(FILES_MODE).map(String::as_str) {
@@ -41,10 +42,11 @@ impl Project {
         else {
             return false;
         };
+        let has = |name: &&str| directory.path.join(name).is_dir();
         let may_be_data = match directory.stated {
             Some(kind) => kind == Kind::Data,
             // `.` and `..` have no name.
-            None => key.file_name().is_some(),
+            None => key.file_name().is_some() && !LIBRARIES.iter().any(has),
         };
         is_data && may_be_data && !self.directories_of(&self.opted_out()).contains(key)
     }

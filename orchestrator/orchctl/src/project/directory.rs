@@ -1,17 +1,18 @@
 //! A directory of the project, its versions, and the labels that describe them. The module
-//! [`decision`](super::decision) says whether it is files or data.
+//! [`decision`](super::decision) says how it is mounted.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use orch_api_types::Labels;
 use orch_common::labels::files::FILES;
 use orch_common::labels::files::FILES_MODE as MODE;
 use orch_common::labels::files::FILES_SYNC as SYNC;
 use orch_content::Digest;
+use orch_content::manifest::{Manifest, Role, path_of};
 use orch_content::pack::SINGLE_FILE;
 use orch_project::labels::CONTENT;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 /// Label of a volume: [`Version::plain`], if that differs from the archive.
 const PLAIN: &str = "orchctl.compose.plain";
@@ -29,6 +30,8 @@ pub struct Directory {
     pub must_exist: bool,
     /// What `x-orch` says that it is.
     pub stated: Option<Kind>,
+    /// The absolute paths inside it that `x-orch.data` lists.
+    pub data: Vec<PathBuf>,
     /// The path whose volume it has, if `x-orch` says that it was moved.
     pub former: Option<PathBuf>,
     /// Directories inside it that are mounted by themselves, or that other mounts hide.
@@ -59,7 +62,7 @@ pub enum Mode {
     ReadOnly,
     /// The volume follows the local files.
     Files,
-    /// It does until a task writes to it.
+    /// It does, except where a task has changed a file.
     Auto,
     /// It does not.
     Data,
@@ -77,7 +80,7 @@ const MODES: [(Mode, &str); 4] = [
 pub struct Version {
     /// The digest of its archive.
     pub archive: Digest,
-    /// The digest that its archive has without times and hard links, which are never a change.
+    /// The same, except in a version of 0.6.0 or earlier. There it leaves out times and hard links.
     pub plain: Digest,
     /// The fingerprint of its files, which is the same in every checkout. Version 0.4.0 has none.
     pub content: Option<Digest>,
@@ -87,15 +90,19 @@ pub struct Version {
     pub inventory: Option<Inventory>,
 }
 
-/// Tells files that were deleted from those that a checkout has never had.
+/// What is known about a version after the cluster has removed its archive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
     /// Identifies the checkout that it was read from.
     pub checkout: u64,
     /// The number of files, without placeholders.
     pub files: usize,
-    /// Those that Git does not track.
-    pub untracked: Names,
+    /// Those that Git does not track, in a version without a manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub untracked: Option<Names>,
+    /// The number of those that are shipped, in a version with a manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shipped: Option<usize>,
     /// [`Version::is_file`], for a volume that no service mounts.
     pub is_file: bool,
 }
@@ -107,24 +114,6 @@ pub enum Names {
     Few([u32; 16]),
     /// Their sum, which tells only whether another set is the same.
     Many(u64),
-}
-
-impl Default for Names {
-    fn default() -> Self {
-        Self::Few([0; 16])
-    }
-}
-
-impl Names {
-    /// The set with these hashes, none of which is zero.
-    pub fn of(hashes: &BTreeSet<u32>) -> Self {
-        let mut rest = hashes.iter().copied();
-        let first = std::array::from_fn(|_| rest.next().unwrap_or(0));
-        match rest.next() {
-            None => Self::Few(first),
-            Some(_) => Self::Many(hashes.iter().copied().map(u64::from).sum()),
-        }
-    }
 }
 
 impl Version {
@@ -141,9 +130,31 @@ impl Version {
         })
     }
 
-    /// Whether they differ at most in `.git`, and in the owner and umask of their checkouts.
-    pub fn has_same_files(self, other: Self) -> bool {
-        self.plain == other.plain || (self.content.is_some() && self.content == other.content)
+    /// If its archive has no manifest, gives a role to each of the `listed` files that the `local`
+    /// ones lack. A volume that `has_data` keeps all but those that Git has tracked.
+    pub fn assign_roles(self, listed: &mut Manifest, local: &Manifest, has_data: bool) {
+        let is_tracked = |key: &str| match self.inventory.and_then(|it| it.untracked) {
+            Some(Names::Few(hashes)) => {
+                let digest = Sha256::digest(path_of(key).as_os_str().as_encoded_bytes());
+                let hash = u32::from_be_bytes(std::array::from_fn(|index| digest[index]));
+                !hashes.contains(&hash.max(1))
+            }
+            Some(Names::Many(_)) | None => false,
+        };
+        let checkout = self.inventory.map(|inventory| inventory.checkout);
+        let checkout = checkout.or(local.checkout.map(|own| own.id)).unwrap_or(0);
+        for (key, entry) in &mut listed.entries {
+            if entry.role != Role::Unknown || local.entries.contains_key(key) {
+                continue;
+            }
+            entry.role = if !entry.is_directory() && is_tracked(key) {
+                Role::Tracked
+            } else if has_data {
+                Role::Seed(checkout)
+            } else {
+                Role::Untracked(checkout)
+            };
+        }
     }
 }
 
@@ -160,6 +171,14 @@ pub struct Shipment {
     pub is_data: bool,
 }
 
+/// The rest of the relative path `inner` below `outer`, which may be `.`.
+pub(super) fn below<'a>(inner: &'a Path, outer: &Path) -> Option<&'a Path> {
+    let rest = inner
+        .strip_prefix(outer.strip_prefix(".").unwrap_or(outer))
+        .ok()?;
+    matches!(rest.components().next(), Some(Component::Normal(_))).then_some(rest)
+}
+
 /// A directory as users write it.
 pub fn shown(key: &Path) -> String {
     match key.starts_with(".") || key.starts_with("..") {
@@ -169,12 +188,14 @@ pub fn shown(key: &Path) -> String {
 }
 
 impl Directory {
-    pub(super) fn at(path: PathBuf) -> Self {
+    /// A read-only directory about which nothing is stated.
+    pub fn at(path: PathBuf) -> Self {
         Self {
             path,
             is_writable: false,
             must_exist: false,
             stated: None,
+            data: Vec::new(),
             former: None,
             excluded: Vec::new(),
             overlaid: Vec::new(),
@@ -184,7 +205,7 @@ impl Directory {
         }
     }
 
-    /// Whether it is data, or becomes that with the first write.
+    /// Whether its volume may get data that only it has.
     pub fn may_be_data(&self) -> bool {
         self.stated
             .map_or(self.is_writable, |kind| kind == Kind::Data)
@@ -198,7 +219,7 @@ impl Shipment {
     }
 
     /// The labels of its volume.
-    pub(super) fn labels(&self) -> Labels {
+    pub fn labels(&self) -> Labels {
         let mode = MODES
             .iter()
             .find(|(mode, _)| *mode == self.mode)

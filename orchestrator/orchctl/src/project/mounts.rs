@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use orch_stack_file::Node;
 use serde_json::{Value, json};
 
-use super::directory::{Directory, Kind};
+use super::directory::{Directory, Kind, below};
 use super::{Project, Service, items, take, text};
 
 const EXTENSION: &str = "x-orch";
@@ -330,7 +330,10 @@ impl Project {
                 .chain([paths])
                 .filter_map(Node::as_text)
             {
-                match self.directories.get_mut(&normalized(Path::new(path))) {
+                let inner = normalized(Path::new(path));
+                let is_inside = kind == Kind::Data && self.state_inner_data(&inner);
+                match self.directories.get_mut(&inner) {
+                    None if is_inside => {}
                     Some(directory) if directory.stated.is_none_or(|other| other == kind) => {
                         directory.stated = Some(kind)
                     }
@@ -344,6 +347,18 @@ impl Project {
             }
         }
         Ok(())
+    }
+
+    /// Makes a path data in the directories around it. Returns whether there are any.
+    fn state_inner_data(&mut self, path: &Path) -> bool {
+        let mut is_inside = false;
+        for (key, outer) in &mut self.directories {
+            if let Some(rest) = below(path, key) {
+                outer.data.push(outer.path.join(rest));
+                is_inside = true;
+            }
+        }
+        is_inside
     }
 
     fn read_moves(&mut self, moves: &Node) -> Result<()> {

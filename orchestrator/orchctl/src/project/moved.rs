@@ -2,18 +2,10 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::directory::{Directory, shown};
+use super::directory::{Directory, below, shown};
 use super::nested::Outer;
 use super::{Project, Surroundings, normalized};
 use crate::advice;
-
-/// The rest of the relative path `inner` below `outer`, which may be `.`.
-fn below<'a>(inner: &'a Path, outer: &Path) -> Option<&'a Path> {
-    let rest = inner
-        .strip_prefix(outer.strip_prefix(".").unwrap_or(outer))
-        .ok()?;
-    matches!(rest.components().next(), Some(Component::Normal(_))).then_some(rest)
-}
 
 impl Project {
     /// Shortens `{c: b, b: a}` to `{c: a}`, unless `b` is mounted or its own volume is in use: then

@@ -137,7 +137,6 @@ impl Project {
             let outers = self.around(&key);
             let holder = self.holder(&key, &outers, found);
             if let Ok(Some(outer)) = holder.map_err(|error| errors.push(error.to_string())) {
-                self.warnings.extend(self.unshipped(&key, outer, found));
                 self.redirect(&key, outer);
                 continue;
             }
@@ -249,27 +248,6 @@ impl Project {
             )
         );
         Ok(false)
-    }
-
-    /// A warning if a new subpath does not get its local files, or may stop those of the outer one.
-    fn unshipped(&self, key: &Path, outer: &Outer, found: &Surroundings<'_>) -> Option<String> {
-        let has_files = |key: &Path| {
-            matches!(
-                (found.find)(&self.directories[key].path),
-                Local::File | Local::Directory
-            )
-        };
-        let is_news =
-            has_files(key) || (has_files(&outer.key) && self.directories[key].is_writable);
-        let (inner, parent) = (shown(key), shown(&outer.key));
-        let mut known = found.mounts().chain(found.removed.values().flatten());
-        let is_known = known.any(|mount| outer.is_source_of(mount));
-        (is_news && found.exists(&outer.volume) && !is_known).then(|| {
-            format!(
-                "{inner} lives in the existing volume of {parent}. Once tasks have written to \
-                 either, local files reach them only with --sync {parent}"
-            )
-        })
     }
 
     /// Whether a path comes from the outer directory's volume, if neither has one yet.

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use orch_common::host_path::is_on_every_node;
+use orch_content::pack::SINGLE_FILE;
 
 use super::Project;
 use super::directory::{Kind, Shipment};
 use super::mounts::{Mount, Source, normalized};
 
-/// A writable directory of `run --volume`.
+/// A writable directory of a one-off command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GivenDirectory {
     /// Its path on this machine.
@@ -21,6 +22,8 @@ pub struct GivenDirectory {
     pub target: PathBuf,
     /// The name of the volume that has it.
     pub volume: String,
+    /// Its path in that volume.
+    pub subpath: PathBuf,
     /// Who else uses that.
     pub sharing: Sharing,
 }
@@ -102,24 +105,28 @@ impl Project {
         }
     }
 
-    /// The writable directories that `run --volume` has added to a service.
-    pub fn given_directories(
+    /// The writable directories that `run --volume` has added to a service, or else its own.
+    pub fn writable_directories(
         &self,
         service: &str,
         shipments: &BTreeMap<PathBuf, Shipment>,
+        are_given: bool,
     ) -> Vec<GivenDirectory> {
         let mut given = Vec::new();
         for mount in self.mounts_of(service, &|_| Vec::new()) {
             if let Source::Directory(key) = &mount.source
-                && mount.is_given
+                && mount.is_given == are_given
                 && !mount.read_only
             {
                 let mut path = self.directories[key].path.clone();
                 path.extend(&mount.subpath);
+                let is_file = shipments.get(key).is_some_and(|it| it.version.is_file);
+                let whole = PathBuf::from(if is_file { SINGLE_FILE } else { "" });
                 given.push(GivenDirectory {
                     path,
                     target: PathBuf::from(&mount.target),
                     volume: self.volume_of(key),
+                    subpath: mount.subpath.clone().unwrap_or(whole),
                     sharing: self.sharing(key, shipments.get(key)),
                 });
             }

@@ -93,6 +93,9 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/images", Deployer, "image.push"),
     change("DELETE /orch/images", Deployer, "image.remove"),
     change("POST /orch/files/{digest}", Deployer, "files.push"),
+    read("GET /orch/files/{digest}", Deployer, "files.read"),
+    read("GET /orch/files/{digest}/manifest", Deployer, "files.read"),
+    read("POST /orch/stacks/{name}/comparison", Deployer, "stack.check").of(Stack),
 
     read("GET /orch/stacks/{name}/volumes", Deployer, "volume.list").of(Stack),
     change("DELETE /orch/stacks/{name}/volumes", Deployer, "volume.remove").of(Stack),

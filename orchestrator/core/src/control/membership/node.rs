@@ -19,7 +19,7 @@ use crate::objects::{
 use crate::store::{ObjectKey, Tx};
 use crate::tasks::task_state::{Actor, TaskState, may_move};
 use crate::validate;
-use crate::volumes::volume_binding;
+use crate::volumes::{volume_binding, volume_lifecycle};
 
 /// The node with this id.
 pub(crate) fn get(tx: &Tx<'_>, id: &NodeId) -> Result<Node, ControlError> {
@@ -208,7 +208,8 @@ pub fn report_volumes(
     }
     if node != before {
         volume_binding::follow_report(tx, &before, &node);
-        tx.put(node);
+        tx.put(node.clone());
+        volume_lifecycle::track_first_writes(tx, &node);
     }
     Ok(())
 }

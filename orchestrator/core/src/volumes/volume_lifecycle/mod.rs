@@ -70,7 +70,7 @@ pub(crate) use operations::{abort_stuck, other_user};
 pub(crate) use queue::{begin, cancel, enqueue, withdraw_unrequested_backups};
 pub(crate) use rebuild::distrust_records;
 pub use repositories::{default_repository, named_repositories};
-pub(crate) use tracking::{ensure_record, obstacle, track};
+pub(crate) use tracking::{ensure_record, obstacle, track, track_first_writes};
 pub use users::users_by_volume;
 pub use verification::running_verification;
 pub(crate) use verification::verify;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{change, names, rebuild};
 use crate::base::ids::{CopyId, NodeId};
-use crate::base::scope::Scope;
+use crate::base::scope::{Scope, Unit};
 use crate::base::time::Timestamp;
 use crate::networking::network::policy::ONE_OFF;
 use crate::objects::disk::DiskState;
@@ -63,6 +63,25 @@ pub(crate) fn track(tx: &mut Tx<'_>, scope: &Scope) {
     }
 }
 
+/// Gives the directories that a node's tasks have just written to their records, in the transaction
+/// of its report. The node sends that before it reports the end of a task, so no command has to
+/// wait for it.
+pub(crate) fn track_first_writes(tx: &mut Tx<'_>, node: &Node) {
+    let is_fresh = |name: String| {
+        tx.volume(&name).is_none() && node.has_volume(&name) && !node.has_unchanged_volume(&name)
+    };
+    let writers = tx.tasks_on(&node.id);
+    let writers = writers.filter(|task| directories(task).any(is_fresh));
+    let scope = Scope::Only(writers.map(|task| Unit::of(task)).collect());
+    track(tx, &scope);
+}
+
+/// The volumes of a task that are data from their first write on.
+fn directories(task: &Task) -> impl Iterator<Item = String> {
+    task.volume_mounts()
+        .filter_map(|(name, mount)| (mount.files()?.mode == FilesMode::Auto).then_some(name))
+}
+
 /// Why a service cannot have the policy `wait` or `move`.
 pub(crate) fn obstacle(spec: &ServiceSpec) -> Option<&'static str> {
     let is_global = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
@@ -94,9 +113,11 @@ pub(super) fn add_user(tx: &mut Tx<'_>, service: &Service) {
     // A directory may turn into data as its task falls asleep, or by a `cp` into a stopped one.
     let is_asleep = tx.is_asleep(service);
     let sleeps = |task: &Task| is_asleep && task.has_slept && task.desired != DesiredState::Remove;
+    // Or as its last task stops.
+    let may_write = |task: &Task| task.occupies_node() && directories(task).next().is_some();
     let tasks = tx
         .tasks_of(Some(&service.id))
-        .filter(|task| task.is_wanted() || task.is_kept || sleeps(task));
+        .filter(|task| task.is_wanted() || task.is_kept || sleeps(task) || may_write(task));
     for task in Vec::from_iter(tasks.cloned()) {
         let Some((_, slot)) = volume_binding::replica(&task) else {
             continue;

@@ -10,11 +10,10 @@ use orch_project::record::OwnedVolume;
 use serde_json::json;
 
 use super::data::files::Deployed;
-use super::data::tracking;
 use super::deploy::host::{REPORT_TIMEOUT, is_anonymous};
 use super::stored::StoredProject;
 use super::{Cluster, is_available};
-use crate::client::{self, segment};
+use crate::client::{self, Client, segment};
 use crate::commands::{image, lookup};
 use crate::model::Service;
 use crate::progress::snapshot::tasks;
@@ -25,16 +24,9 @@ pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolume
 }
 
 /// Lets the scheduler know of the latest writes, before tasks are placed.
-pub async fn report_writes(cluster: &Cluster, project: &StoredProject) -> Result<()> {
-    // Also those of jobs and one-off tasks that have ended.
-    let call = cluster
-        .client
-        .get_orch(&format!("/stacks/{}/volumes", segment(&project.name)));
-    call.query("report", "1").done().await?;
-    let mut services = Vec::from_iter(project.services.values());
-    services.retain(|service| !service.spec.labels.contains_key(ONE_OFF));
-    tracking::await_tracking(&cluster.client, &services).await;
-    Ok(())
+pub async fn report_writes(client: &Client, project: &str) -> Result<()> {
+    let call = client.get_orch(&format!("/stacks/{}/volumes", segment(project)));
+    Ok(call.query("report", "1").done().await?)
 }
 
 async fn volumes_with(

@@ -190,6 +190,31 @@ fn mounts_directories(spec: &ServiceSpec) -> bool {
     mounts.any(|mount| mount.volume_options.labels.contains_key(DIRECTORY))
 }
 
+/// [`warn_of_files`] for a command that needs no plan, and only the service with this `key` if it
+/// has one. A node that does not respond must not hold it up.
+pub async fn warn_of_stale_files(
+    cluster: &Cluster,
+    flags: &ProjectFlags,
+    target: &Target,
+    key: Option<&str>,
+) {
+    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
+    if tool::first_file(flags).is_none() {
+        return;
+    }
+    let Ok(project) = target.read(&cluster.client).await else {
+        return;
+    };
+    let names = match key {
+        Some(key) => Names::from_iter(project.record.name_of(key).cloned()),
+        None => target.selection.services(&project.record),
+    };
+    let warning = Box::pin(warn_of_files(cluster, flags, target, &project, &names));
+    if tokio::time::timeout(PATIENCE, warning).await.is_err() {
+        output::warn_once("cannot compare the local files with the deployed ones in time");
+    }
+}
+
 /// Says which local changes the services with these `names` lack. They start in any case.
 async fn warn_of_files(
     cluster: &Cluster,

@@ -112,6 +112,7 @@ async fn on_deployed(
         } => {
             let target = target(&[])?;
             target.assign(&mut process.env)?;
+            lifecycle::warn_of_stale_files(cluster, flags, &target, Some(&process.words[0])).await;
             let task = one_offs::task_for_exec(cluster, &target.project, &process.words[0], index);
             process.words[0] = task.await?;
             let exec = Exec {
@@ -139,7 +140,9 @@ async fn on_deployed(
             lifecycle::start(cluster, flags, &target(&services)?).await
         }
         DeployedCommand::Kill { signal, services } => {
-            lifecycle::kill(cluster, &target(&services)?, &signal).await
+            let target = target(&services)?;
+            lifecycle::warn_of_stale_files(cluster, flags, &target, None).await;
+            lifecycle::kill(cluster, &target, &signal).await
         }
         DeployedCommand::Restart {
             timeout,
@@ -287,7 +290,7 @@ fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
     problems.note(data::files::nest(&mut project, &Deployed::default()));
     warn(&problems.note(project.check(&selected)).unwrap_or_default());
     let directories = project.directories_of(&selected);
-    let files = Files::read(&project, &directories, &Deployed::default(), (&[], false))?;
+    let files = Files::preview(&project, &directories)?;
     problems.extend(&files.problems);
     let plan = Plan {
         directories: files.shipments.clone(),
@@ -296,7 +299,7 @@ fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {
     tool.fill_files(&mut project)?;
     read_valid_part(&project, &plan, &selected, &mut problems);
     problems.finish(Ok(()))?;
-    files.describe_data(&project, &directories, &[]);
+    files.describe_data(&project, &[]);
     print_merged(&tool, args)
 }
 

@@ -71,37 +71,6 @@ fn files_that_a_mount_hides_in_every_service_are_left_out() {
 }
 
 #[test]
-fn change_of_git_alone_keeps_the_deployed_version() {
-    let with_git = |archive, content| Version {
-        content: Some(version(content).archive),
-        ..version(archive)
-    };
-    let directory = Directory::at("/p".into());
-    let decide = |local, running| {
-        directory
-            .decide(&Facts {
-                local: Ok((local, false)),
-                running,
-                ..facts(1)
-            })
-            .unwrap()
-            .shipment
-    };
-    let first = decide(with_git(1, 7), None);
-    assert_eq!(decide(with_git(2, 7), Some(first)), first);
-    assert_eq!(decide(with_git(2, 8), Some(first)).version, with_git(2, 8));
-    let released = decide(version(1), None);
-    assert_eq!(decide(with_git(1, 7), Some(released)), released);
-    let forced = directory.decide(&Facts {
-        local: Ok((with_git(2, 7), false)),
-        running: Some(first),
-        is_exact: true,
-        ..facts(1)
-    });
-    assert_eq!(forced.unwrap().shipment.version, with_git(2, 7));
-}
-
-#[test]
 fn written_directory_is_not_swapped_for_another_spelling_until_the_file_says_how() {
     let old = project(&json!({"db": mounts(&["./data"])}), &json!({})).unwrap();
     let spec = specs_of(&old).unwrap().remove("p_db").unwrap();
@@ -307,26 +276,6 @@ fn ulimit_that_compose_prints_without_values_is_zero() {
     let ulimits = container(&specs.unwrap()["p_web"]).ulimits.clone();
     let limits = ulimits.iter().map(|limit| (limit.soft, limit.hard));
     assert_eq!(Vec::from_iter(limits), [(0, 0), (0, 9)]);
-}
-
-#[test]
-fn other_times_are_a_change_only_if_the_deployed_archive_is_lost() {
-    let directory = Directory::at("/p".into());
-    let running = Some(directory.decide(&facts(1)).unwrap().shipment);
-    let touched = Version {
-        archive: version(2).archive,
-        ..version(1)
-    };
-    for (is_exact, is_lost) in [(false, false), (true, false), (false, true)] {
-        let decided = directory.decide(&Facts {
-            local: Ok((touched, false)),
-            running,
-            is_exact,
-            is_lost,
-            ..facts(1)
-        });
-        assert_eq!(decided.unwrap().shipment.version == touched, is_lost);
-    }
 }
 
 #[test]

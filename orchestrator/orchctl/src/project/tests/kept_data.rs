@@ -1,67 +1,6 @@
 //! Neither another checkout nor an edit of the file loses or hides data.
 
 use super::*;
-use crate::project::directory::{Inventory, Names};
-
-fn counted(number: u8, checkout: u64, files: usize, untracked: u32) -> Version {
-    Version {
-        inventory: Some(Inventory {
-            checkout,
-            files,
-            untracked: Names::of(&(1..=untracked).collect()),
-            is_file: false,
-        }),
-        ..version(number)
-    }
-}
-
-#[test]
-fn checkout_deletes_only_what_it_has_shipped_or_git_tracks() {
-    let (full, empty) = (counted(1, 1, 3, 1), counted(1, 1, 0, 0));
-    for (is_writable, deployed, local, expected) in [
-        (true, full, version(0), Some(1)),
-        (true, full, counted(2, 1, 0, 0), Some(1)),
-        (true, version(1), counted(2, 1, 0, 0), Some(1)),
-        (true, empty, counted(2, 1, 0, 0), Some(2)),
-        (true, full, counted(2, 1, 2, 0), Some(2)),
-        (true, full, counted(2, 2, 2, 0), None),
-        (true, full, counted(2, 2, 2, 1), Some(2)),
-        (true, full, counted(2, 2, 9, 0), None),
-        (true, full, counted(2, 2, 9, 2), Some(2)),
-        (true, counted(1, 1, 20, 20), counted(2, 2, 30, 20), Some(2)),
-        (true, counted(1, 1, 20, 20), counted(2, 2, 30, 19), None),
-        (false, full, version(0), Some(1)),
-        (false, full, counted(2, 2, 0, 0), Some(1)),
-        (false, full, counted(2, 1, 0, 0), Some(2)),
-    ] {
-        let directory = Directory {
-            is_writable,
-            ..Directory::at("/p/d".into())
-        };
-        let running = directory.decide(&Facts {
-            local: Ok((deployed, false)),
-            ..facts(1)
-        });
-        let is_empty = local.inventory.unwrap_or_default().files == 0;
-        let names = match local.inventory.unwrap_or_default().untracked {
-            Names::Few(hashes) => hashes.into(),
-            Names::Many(_) => [1].into(),
-        };
-        let decided = directory.decide(&Facts {
-            local: Ok((local, is_empty)),
-            names,
-            running: running.ok().map(|decision| decision.shipment),
-            ..facts(1)
-        });
-        assert_eq!(
-            decided
-                .ok()
-                .map(|decision| decision.shipment.version.archive.0[0]),
-            expected,
-            "{local:?}"
-        );
-    }
-}
 
 /// The refusals if a project in which `db` has written to `./data` gets these services.
 fn refusals(services: &Value, moved: &Value, undefined: &[&str]) -> String {

@@ -32,20 +32,15 @@ fn version(number: u8) -> Version {
     }
 }
 
-fn facts(number: u8) -> Facts<'static> {
+/// The facts about a directory of which the cluster has nothing.
+fn facts() -> Facts<'static> {
     Facts {
-        local: Ok((version(number), number == 0)),
         empty: version(0).archive,
         running: None,
         recorded: None,
         copies: Vec::new(),
         sync: None,
-        is_exact: false,
-        is_lost: false,
-        is_too_large: false,
-        is_source_code: false,
-        is_importable: false,
-        names: [].into(),
+        has_repository: false,
     }
 }
 
@@ -93,7 +88,7 @@ fn specs_of(project: &Project) -> Result<BTreeMap<String, ServiceSpec>> {
     let directories = project
         .directories
         .iter()
-        .map(|(key, of)| (key.clone(), of.decide(&facts(1)).unwrap().shipment));
+        .map(|(key, of)| (key.clone(), of.ship(&facts(), version(1))));
     let plan = Plan {
         directories: directories.collect(),
         home: Some("n".to_owned()),

@@ -37,10 +37,9 @@ fn given_directory_is_private_or_files_only_if_no_service_can_have_data_there() 
         project.nest(&found).unwrap();
         project.make_given_private("-run-1", &|_| usage);
         let directories = project.directories.iter();
-        let shipments =
-            directories.map(|(key, of)| (key.clone(), of.decide(&facts(1)).unwrap().shipment));
+        let shipments = directories.map(|(key, of)| (key.clone(), of.ship(&facts(), version(1))));
         let directory = project
-            .given_directories("tool", &shipments.collect())
+            .writable_directories("tool", &shipments.collect(), true)
             .pop();
         assert_eq!(
             directory.as_ref().map(|found| found.sharing),

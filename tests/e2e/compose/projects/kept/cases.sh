@@ -18,10 +18,10 @@ checkouts() {
     inside b 'echo row | tee /d/a >/app.db'
     for _ in 1 2; do
         compose down
-        compose up -d; not_said "were not copied"
+        compose up -d; not_said "have changed"
     done
     echo edited >data/a
-    compose up -d; said "x-orch: {data: [./data]}"
+    refused up -d; said "x-orch: {data: [./data/a]}"
 
     cd ci/checkouts
     compose up -d; said "keeps its deployed files"
@@ -35,7 +35,8 @@ checkouts() {
         inside b 'grep row /app.db'
     done
     mkdir up; touch up/one up/two up/three; echo local >up/README
-    refused up -d; said "lacks files"
+    compose up -d
+    inside a 'cat /up/photo /up/one'
     services "c: {$IDLE, volumes: [./new:/new]}"
     refused up -d --remove-orphans; said "./new in place of"
     services "b: {$IDLE, volumes: ['$PWD/data:/d']}"

@@ -17,6 +17,7 @@ use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::convert::scalar::rfc3339;
 use crate::error::ApiError;
+use crate::handlers::projects::files;
 use crate::wire::extract::{JsonBody, Path};
 
 pub(super) async fn list(
@@ -94,6 +95,7 @@ pub async fn roll_back(
         submission,
         notices,
     } = request.prepare(&manager.state())?;
+    files::check_rollback(manager, &submission).await?;
     Ok(RollbackAccepted {
         origin: submission.origin.clone(),
         services: submission.services.keys().cloned().collect(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orch_common::labels::endpoint::PRIMARY;
 use orch_project::Names;
-use orch_project::branch::{BranchRequest, DataSource};
+use orch_project::branch::{BranchRequest, DataSource, LIBRARIES};
 use orch_project::hint;
 use orch_project::labels::{ANONYMOUS, DIRECTORY, SERVICE};
 use orch_project::record::{OwnedVolume, Record};
@@ -76,7 +76,15 @@ pub(super) fn survey<'a>(
         }
     }
     let mut survey = Survey::default();
+    // As in any project, anonymous volumes start empty after `down`.
+    let mut former = branch.record.volumes.clone();
+    former.retain(|name, _| !uses.contains_key(name) && clones::exists(state, name));
     for (name, uses) in uses {
+        let purpose = uses[0].purpose();
+        if matches!(purpose, OwnedVolume::Anonymous(_)) && former.values().any(|it| *it == purpose)
+        {
+            continue;
+        }
         surveyor
             .add(&mut survey, name, &uses)
             .map_err(ControlError::FailedPrecondition)?;
@@ -134,6 +142,12 @@ impl Use<'_> {
         }
     }
 
+    /// Whether it is an anonymous volume that keeps an image's libraries, as `/app/node_modules`.
+    fn is_library(&self) -> bool {
+        let name = self.mount.target.trim_end_matches('/').rsplit('/').next();
+        self.labels.contains_key(ANONYMOUS) && name.is_some_and(|name| LIBRARIES.contains(&name))
+    }
+
     /// Fails if the service could not run correctly on a copy.
     fn check(&self, name: &str) -> Result<(), String> {
         let obstacle = if matches!(self.spec.mode, ServiceMode::Global | ServiceMode::GlobalJob) {
@@ -165,11 +179,19 @@ impl Surveyor<'_> {
             first.labels.contains_key(DIRECTORY) && !self.request.directories.contains(&name);
         let source = uses.iter().find_map(|used| self.counterpart(&name, used));
         if is_files {
+            survey.notices.extend(self.left_with_source(&name, first));
             return Ok(());
         } else if clones::exists(self.state, &name) {
             if source.is_some_and(|source| self.gap(&source, first).is_none()) {
                 survey.notices.extend(self.keep(&name)?);
             }
+            return Ok(());
+        }
+        if first.is_library() {
+            survey.notices.push(format!(
+                "{name} is not copied: the branch gets {} from its own image",
+                first.mount.target
+            ));
             return Ok(());
         }
         let Some(source) = source else {
@@ -197,6 +219,21 @@ impl Surveyor<'_> {
             labels: Some(first.labels.clone()),
         });
         Ok(())
+    }
+
+    /// The notice about a new directory that is not copied, although the source has data there.
+    fn left_with_source(&self, name: &str, used: &Use<'_>) -> Option<String> {
+        let service = self.state.service_by_name(self.record.name_of(used.key)?)?;
+        let mut mounts = service.spec.task.container.mounts.iter();
+        let mount = mounts.find(|mount| mount.target == used.mount.target)?;
+        let source = self.state.volume_by_name(mount.local_volume()?)?;
+        let is_new = used.mount.local_volume().is_some() && !clones::exists(self.state, name);
+        is_new.then(|| {
+            format!(
+                "{name} starts with only the local files: it is no copy of {}",
+                source.name
+            )
+        })
     }
 
     /// The notice about the source's backups that a drill says nothing about.

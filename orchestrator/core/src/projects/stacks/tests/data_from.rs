@@ -1,14 +1,14 @@
 //! The project `shop` as a branch of `staging`.
 
 use orch_project::branch::{BranchRequest, Egress};
-use orch_project::labels::{NAMESPACE, PROJECT};
+use orch_project::labels::{ANONYMOUS, NAMESPACE, PROJECT};
 
 use super::*;
 use crate::cluster::plan::simulate_copies;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::operation::OperationKind;
 use crate::objects::options::policy::TO;
-use crate::objects::{Content, FileSpec, Labels, ServiceSpec};
+use crate::objects::{Content, FileSpec, Labels, Service, ServiceSpec};
 
 pub(super) const HOSTS: &str = "orch.http.80.hosts";
 
@@ -116,6 +116,23 @@ fn one_operation_copies_a_group_without_its_files_and_a_second_up_copies_nothing
     let id = branch_db(&mut world, from("staging")).unwrap();
     assert_eq!(world.plan(&id).steps[0].effect, Some(Effect::Unchanged));
     assert!(sources(&world).is_empty());
+}
+
+#[test]
+fn anonymous_volume_with_libraries_is_not_copied() {
+    let mut world = with_staging(&[]);
+    let mut spec = db(&world);
+    let mut service = Service::clone(world.bench.state.service_by_name("staging_db").unwrap());
+    for mounts in [&mut spec, &mut service.spec].map(|spec| &mut spec.task.container.mounts) {
+        let is_anonymous = |mount: &&mut Mount| {
+            matches!(&mount.source, MountSource::Volume { labels, .. }
+                if labels.contains_key(ANONYMOUS))
+        };
+        mounts.iter_mut().find(is_anonymous).unwrap().target = "/app/node_modules".to_owned();
+    }
+    world.bench.change(|tx| tx.put(service));
+    branch(&mut world, from("staging"), spec).unwrap();
+    assert_eq!(sources(&world), ["staging_db.a"]);
 }
 
 #[test]

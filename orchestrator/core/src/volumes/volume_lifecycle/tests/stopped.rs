@@ -44,3 +44,29 @@ fn stop_does_not_tie_replicas_with_a_copy_each_to_one_node() {
     bench.settle();
     assert!(bench.state.volume_by_name("data").is_none());
 }
+
+#[test]
+fn directory_that_the_last_task_writes_as_it_ends_is_tracked_with_the_report() {
+    let mut spec = db("move");
+    if let MountSource::Volume { labels, .. } = &mut spec.task.container.mounts[0].source {
+        labels.insert(FILES.to_owned(), Digest::LOWEST.to_string());
+    }
+    let mut bench = Bench::with_nodes(3);
+    let id = bench.create(service_spec("db", 0));
+    let mut service = bench.service(&id);
+    (service.spec, service.spec_version) = (spec, service.spec_version + 1);
+    bench.change(|tx| tx.put(service));
+    bench.run_for(10);
+    let node = bench.serving(&id).node.clone().unwrap();
+    let mut service = bench.service(&id);
+    service.spec.mode = ServiceMode::Replicated { replicas: 0 };
+    bench.change(|tx| tx.put(service));
+    assert!(bench.wanted(&id).is_empty());
+    let volumes = HostVolumes::of(["data".to_owned()].into());
+    let reported = bench.write(|tx| {
+        control::report_volumes(tx, &node, volumes).map(|()| tx.volume_by_name("data").is_some())
+    });
+    assert!(reported.unwrap());
+    bench.run_for(10);
+    assert_eq!(bench.owner("data"), Some(node));
+}

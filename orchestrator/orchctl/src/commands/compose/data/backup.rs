@@ -4,12 +4,11 @@ use anyhow::{Result, ensure};
 use jiff::tz::TimeZone;
 use orch_api_types::orch::{PlanAccepted, StackBackup, StackBackupRequest, StackBackups};
 
-use super::tracking::await_tracking;
 use crate::advice;
 use crate::args::{BackupsCommand, ComposeBackup};
 use crate::client::{Client, segment};
-use crate::commands::compose::plans;
 use crate::commands::compose::stored::StoredProject;
+use crate::commands::compose::{deployed, plans};
 use crate::commands::fail_with;
 use crate::{input, output, view};
 
@@ -36,7 +35,7 @@ pub async fn run(client: &Client, project: &str, args: &ComposeBackup) -> Result
 /// Reads a project, once the cluster knows of all directories that its tasks have written to.
 pub(crate) async fn read_tracked(client: &Client, project: &str) -> Result<StoredProject> {
     let stored = StoredProject::read(client, project).await?;
-    await_tracking(client, &Vec::from_iter(stored.services.values())).await;
+    deployed::report_writes(client, project).await?;
     Ok(stored)
 }
 

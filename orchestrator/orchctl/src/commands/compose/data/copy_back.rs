@@ -14,6 +14,7 @@ use orch_project::request::{Operation, Removal};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
+use super::left_files::{self, shown};
 use crate::advice;
 use crate::args::ComposeRun;
 use crate::client::{Client, Files, segment};
@@ -37,6 +38,8 @@ pub struct CopyBack {
     service: String,
     /// Those that are to be copied.
     pending: Vec<(GivenDirectory, Original)>,
+    /// Those whose new files stay on the cluster.
+    staying: Vec<GivenDirectory>,
     /// By private volume: the number of its directories that may have what this machine lacks.
     incomplete: BTreeMap<String, usize>,
     has_left_files: bool,
@@ -49,9 +52,10 @@ impl CopyBack {
         let mut copy_back = Self {
             project: prepared.project.name.clone(),
             service: service.to_owned(),
+            staying: prepared.writable_directories(service, false),
             ..Self::default()
         };
-        for directory in prepared.given_directories(service) {
+        for directory in prepared.writable_directories(service, true) {
             let (path, volume) = (shown(&directory.path), &directory.volume);
             if args.detach {
                 output::warn_once(&format!(
@@ -66,6 +70,7 @@ impl CopyBack {
                      may have a service's data. To get them here, mount a directory outside of \
                      those of the services, or list source code under x-orch.files"
                 ));
+                copy_back.staying.push(directory);
                 continue;
             }
             if directory.sharing == Sharing::Private {
@@ -84,10 +89,16 @@ impl CopyBack {
 
     /// Copies from the job's container, if its command has ended.
     pub async fn copy(&mut self, client: &Client, job: &str) -> Result<()> {
-        if self.pending.is_empty() {
+        if self.pending.is_empty() && self.staying.is_empty() {
             return Ok(());
         }
         let task = tasks(client, json!({"service": [job]})).await?.pop();
+        if let Some(task) = &task {
+            self.name_left_files(client, task).await;
+        }
+        if self.pending.is_empty() {
+            return Ok(());
+        }
         let status = task
             .context("cannot copy files back: the task is gone")?
             .status;
@@ -124,6 +135,18 @@ impl CopyBack {
             }
         }
         fail_with(failures)
+    }
+
+    async fn name_left_files(&self, client: &Client, task: &Task) {
+        let names = (self.project.as_str(), self.service.as_str());
+        for directory in &self.staying {
+            if let Err(error) = left_files::name(client, names, task, directory).await {
+                output::warn_once(&format!(
+                    "cannot tell what the command has left in the volume {}: {error:#}",
+                    directory.volume
+                ));
+            }
+        }
     }
 
     /// Fails if a changed file has not arrived. A script must not take that for a backup.
@@ -243,13 +266,4 @@ fn name_files(warning: &str, paths: &[PathBuf]) {
         lines += &format!("\n  and {} more", paths.len() - MAX_NAMED);
     }
     output::warn_once(&format!("{warning}:{lines}"));
-}
-
-/// A local path, relative to the working directory if it is inside that.
-fn shown(path: &Path) -> String {
-    let base = std::env::current_dir().unwrap_or_default();
-    match path.strip_prefix(base) {
-        Ok(rest) if rest.is_relative() => Path::new(".").join(rest).display().to_string(),
-        Ok(_) | Err(_) => path.display().to_string(),
-    }
 }

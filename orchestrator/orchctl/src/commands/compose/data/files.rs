@@ -2,26 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::NodeVolume;
+use orch_content::Digest;
+use orch_content::manifest::path_of;
 use orch_content::pack::Tree;
-use orch_content::{Blob, Digest};
 
-use super::inventory::{self, is_placeholder};
-use crate::advice;
+use super::comparison::{Intent, Outcome, Subject};
+use super::remote::{Manager, ask_nodes};
+use super::scan::{Source, is_placeholder};
 use crate::client::Client;
 use crate::commands::compose::stored::StoredProject;
-use crate::commands::image;
-use crate::project::decision::{Case, Decision, Facts, Notice};
-use crate::project::directory::{Directory, Mode, Shipment, Version, shown};
+use crate::commands::{fail_with, image};
+use crate::project::decision::Facts;
+use crate::project::directory::{Mode, Shipment, shown};
 use crate::project::one_off::Usage;
 use crate::project::protection::FormerFlags;
 use crate::project::{FormerMounts, Local, Project, Surroundings, normalized};
-use crate::{input, output};
+use crate::{advice, input, output};
 
 /// What the cluster has of a project.
 #[derive(Default)]
@@ -67,36 +69,40 @@ impl Deployed {
         }
     }
 
-    /// The facts about the directory with this volume, as if it were empty on this machine. Of
-    /// several deployed versions, that with the `local` plain digest counts.
-    fn facts(&self, volume: &str, empty: Version, local: Option<Digest>) -> Facts<'_> {
-        let running = self.shipments(volume).max_by_key(|shipment| {
-            let is_local = Some(shipment.version.plain) == local;
-            (shipment.mode != Mode::ReadOnly, shipment.sync, is_local)
-        });
-        let removed = self.removed.values().flatten();
-        let recorded = removed
-            .filter(|mount| mount.source == volume)
-            .find_map(Shipment::of);
-        Facts {
-            local: Ok((empty, true)),
-            names: BTreeSet::new(),
-            empty: empty.archive,
-            running,
-            recorded: recorded.map(|recorded| recorded.version),
-            is_lost: running
-                .is_some_and(|running| !self.archives.contains(&running.version.archive)),
-            copies: self
-                .volumes
-                .iter()
-                .filter(|copy| copy.name == volume)
-                .collect(),
-            sync: None,
-            is_exact: false,
-            is_too_large: false,
-            is_source_code: false,
-            is_importable: false,
-        }
+    /// All that it knows about a directory of the project.
+    fn subject<'a>(
+        &'a self,
+        project: &'a Project,
+        key: &Path,
+        intent: Intent,
+    ) -> Result<Subject<'a>> {
+        let (volume, directory) = (project.volume_of(key), &project.directories[key]);
+        let rank = |shipment: &Shipment| (shipment.mode != Mode::ReadOnly, shipment.sync);
+        let running = self.shipments(&volume).max_by_key(rank);
+        let mut others = Vec::from_iter(self.shipments(&volume));
+        others.retain(|other| running.is_some_and(|it| rank(&it) == rank(other) && it != *other));
+        let mut removed = self.removed.values().flatten();
+        let recorded = removed.find(|mount| mount.source == volume);
+        let mut copies = Vec::from_iter(&self.volumes);
+        copies.retain(|copy| copy.name == volume);
+        let source = Source::new(key, directory);
+        Ok(Subject {
+            facts: Facts {
+                empty: Tree::default().blob()?.digest,
+                running,
+                recorded: recorded.and_then(Shipment::of).map(|it| it.version),
+                copies,
+                sync: None,
+                has_repository: source.tracked.is_some(),
+            },
+            source,
+            volume,
+            others,
+            is_importable: directory.path.is_dir() && !project.is_needed_everywhere(key),
+            // `.` and `..` have no name.
+            is_source_code: key.file_name().is_none() || directory.path.join(".git").exists(),
+            intent,
+        })
     }
 
     /// How to merge the copies of a directory, if running tasks have written to several.
@@ -127,27 +133,22 @@ impl Deployed {
 pub struct Files {
     /// What each one is.
     pub shipments: BTreeMap<PathBuf, Shipment>,
-    /// The local files, by the digests of their archives. Those that have the fingerprint of a
-    /// deployed archive are listed under that, without a blob.
-    archives: BTreeMap<Digest, (Tree, Option<Blob>)>,
-    /// See [`Facts::names`].
-    names: BTreeMap<PathBuf, BTreeSet<u32>>,
+    /// What the comparison has found for those that the command needs.
+    pub outcomes: BTreeMap<PathBuf, Outcome>,
     /// The data directories that are still to be [imported](super::import).
     pub imports: BTreeSet<PathBuf>,
-    /// A refusal for each directory that cannot be read, or whose copies have diverged.
+    /// A refusal for each directory that cannot be read, has conflicts, or has diverged.
     pub problems: Vec<String>,
-    /// What users must know about some of them.
-    pub notices: BTreeMap<PathBuf, Notice>,
 }
 
 impl Files {
-    /// Reads all directories. Only those that are `needed` must be readable. `sync` has the paths
-    /// that the user has typed. See [`Facts::is_exact`].
-    pub fn read(
-        project: &Project,
+    /// Compares the `needed` directories with the cluster. `sync` has the paths that the user has
+    /// typed.
+    pub async fn read(
+        client: &Client,
+        (project, deployed): (&Project, &Deployed),
         needed: &BTreeSet<PathBuf>,
-        deployed: &Deployed,
-        (sync, is_exact): (&[PathBuf], bool),
+        (sync, intent): (&[PathBuf], Intent),
     ) -> Result<Self> {
         let (mut files, mut synced) = (Self::default(), BTreeSet::new());
         for path in sync {
@@ -156,47 +157,25 @@ impl Files {
                 Err(error) => files.problems.push(error.to_string()),
             }
         }
-        let empty = files.add(Tree::default(), None, false)?;
+        let remote = Manager {
+            client,
+            project: &project.name,
+            archives: &deployed.archives,
+        };
         for (key, directory) in &project.directories {
-            let volume = project.volume_of(key);
-            let known = deployed.shipments(&volume).filter(|_| !is_exact);
-            let mut known = Vec::from_iter(known.map(|shipment| shipment.version));
-            known.retain(|version| deployed.archives.contains(&version.archive));
-            let local = files.scan(key, directory, &known, directory.may_be_data());
-            let plain = local.as_ref().ok().map(|(version, _)| version.plain);
-            let mut facts = deployed.facts(&volume, empty, plain);
-            facts.is_exact = is_exact;
-            facts.names = files.names.remove(key).unwrap_or_default();
-            facts.sync = synced
-                .contains(key)
-                .then(|| Timestamp::now().as_second().unsigned_abs());
-            facts.is_too_large = local.as_ref().is_err_and(is_too_large);
-            // `.` and `..` have no name.
-            facts.is_source_code =
-                key.file_name().is_none() || directory.path.join(".git").exists();
-            facts.is_importable = needed.contains(key)
-                && directory.path.is_dir()
-                && !project.is_needed_everywhere(key);
-            facts.local = local.map_err(|error| with_advice(&error));
-            let decision = match directory.decide(&facts) {
-                Err(_) if !needed.contains(key) => continue,
-                Err(error) => {
-                    let users = project.users_of(key).into_iter();
-                    files
-                        .problems
-                        .extend(users.map(|name| format!("services.{name}.volumes: {error}")));
-                    // An empty directory stands in, so that the other checks can run.
-                    facts.local = Ok((empty, true));
-                    directory.decide(&facts)?
-                }
-                Ok(decision) => decision,
-            };
-            if decision.shipment.is_data && needed.contains(key) && !synced.contains(key) {
-                files
-                    .problems
-                    .extend(deployed.divergence(&shown(key), &volume));
+            let mut subject = deployed.subject(project, key, intent)?;
+            let kept = directory.keep(&subject.facts);
+            files.shipments.insert(key.clone(), kept);
+            if !needed.contains(key) {
+                continue;
             }
-            files.note(key, decision);
+            if synced.contains(key) {
+                subject.facts.sync = Some(Timestamp::now().as_second().unsigned_abs());
+            } else if kept.is_data {
+                let divergence = deployed.divergence(&shown(key), &subject.volume);
+                files.problems.extend(divergence);
+            }
+            files.note(project, key, Box::pin(subject.compare(&remote)).await);
         }
         if files.problems.is_empty() {
             synced.into_iter().try_for_each(|key| files.list(key))?;
@@ -204,100 +183,43 @@ impl Files {
         Ok(files)
     }
 
-    fn note(&mut self, key: &Path, decision: Decision) {
-        if decision.case == Case::Imported {
+    /// The same for a cluster that has nothing of the project.
+    pub fn preview(project: &Project, needed: &BTreeSet<PathBuf>) -> Result<Self> {
+        let (mut files, deployed) = (Self::default(), Deployed::default());
+        for (key, directory) in &project.directories {
+            let subject = deployed.subject(project, key, Intent::Deploy)?;
+            let kept = directory.keep(&subject.facts);
+            files.shipments.insert(key.clone(), kept);
+            if needed.contains(key) {
+                files.note(project, key, subject.preview());
+            }
+        }
+        Ok(files)
+    }
+
+    fn note(&mut self, project: &Project, key: &Path, outcome: Result<Outcome>) {
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                let (users, advice) = (project.users_of(key).into_iter(), with_advice(&error));
+                let refusals = users.map(|name| format!("services.{name}.volumes: {advice}"));
+                return self.problems.extend(refusals);
+            }
+        };
+        if outcome.is_imported {
             self.imports.insert(key.to_owned());
         }
-        if let Some(notice) = decision.notice {
-            self.notices.insert(key.to_owned(), notice);
-        }
-        self.shipments.insert(key.to_owned(), decision.shipment);
-    }
-
-    /// Reads the files only once if they are those of a `known` version.
-    fn scan(
-        &mut self,
-        key: &Path,
-        directory: &Directory,
-        known: &[Version],
-        keeps_times: bool,
-    ) -> Result<(Version, bool)> {
-        let path = &directory.path;
-        ensure!(
-            !directory.must_exist || path.exists(),
-            "bind source path does not exist: {}",
-            path.display()
-        );
-        let is_plain = path
-            .metadata()
-            .map_or(true, |file| file.is_dir() || file.is_file());
-        ensure!(
-            is_plain,
-            "{} is a socket, a pipe or a device",
-            path.display()
-        );
-        let tree = Tree::scan(path, &directory.excluded)?;
-        let is_empty = match tree.is_file() {
-            true => path.metadata()?.len() == 0,
-            false => tree.files().all(is_placeholder),
-        };
-        let depth = key
-            .components()
-            .filter(|part| matches!(part, Component::Normal(_)));
-        let checkout = path.ancestors().nth(depth.count());
-        let checkout = checkout.and_then(|checkout| checkout.metadata().ok());
-        let checkout = checkout.filter(|_| path.exists());
-        let content = checkout.as_ref().map(|checkout| tree.fingerprint(checkout));
-        let content = content.transpose()?;
-        let is_same = |version: &&Version| content.is_some() && version.content == content;
-        if let Some(version) = known.iter().find(is_same) {
-            self.archives.entry(version.archive).or_insert((tree, None));
-            return Ok((*version, is_empty));
-        }
-        let names = inventory::hashes(tree.files(), path);
-        self.names.insert(key.to_owned(), names);
-        let inventory = checkout.map(|checkout| inventory::take(&tree, path, &checkout, is_empty));
-        let version = self.add(tree, content, keeps_times)?;
-        Ok((
-            Version {
-                inventory,
-                ..version
-            },
-            is_empty,
-        ))
-    }
-
-    fn add(
-        &mut self,
-        mut tree: Tree,
-        content: Option<Digest>,
-        keeps_times: bool,
-    ) -> io::Result<Version> {
-        let (mut blob, is_file) = (tree.blob()?, tree.is_file());
-        let plain = blob.digest;
-        if keeps_times {
-            // A deployed version may have the plain archive.
-            self.archives.insert(plain, (tree.clone(), Some(blob)));
-            tree = tree.with_times_and_links();
-            blob = tree.blob()?;
-        }
-        self.archives.insert(blob.digest, (tree, Some(blob)));
-        Ok(Version {
-            archive: blob.digest,
-            plain,
-            content,
-            is_file,
-            inventory: None,
-        })
+        let conflicts = outcome.paths(key, &outcome.conflicts);
+        self.problems.extend(conflict(key, &conflicts));
+        self.shipments.insert(key.to_owned(), outcome.shipment);
+        self.outcomes.insert(key.to_owned(), outcome);
     }
 
     fn list(&self, key: &Path) -> Result<()> {
-        let version = self.shipments[key].version;
-        let found = self
-            .archives
-            .get(&version.archive)
-            .or(self.archives.get(&version.plain));
-        let (tree, _) = found.with_context(|| format!("{} was not read", shown(key)))?;
+        let outcome = self.outcomes.get(key);
+        let Some((tree, _)) = outcome.and_then(|outcome| outcome.archive.as_ref()) else {
+            return Ok(());
+        };
         output::line(&format!(
             "Syncing {} overwrites these files in its data, and deletes none:",
             shown(key)
@@ -305,6 +227,21 @@ impl Files {
         Ok(tree
             .files()
             .try_for_each(|file| output::report(&format!("  {}\n", file.display())))?)
+    }
+
+    /// Fails if a task has changed a file between the comparison and its own end, so that the node
+    /// has kept the task's version.
+    pub async fn check_arrival(&self, client: &Client, project: &Project) -> Result<()> {
+        let mut refusals = Vec::new();
+        for (key, outcome) in &self.outcomes {
+            if let Some(manifest) = &outcome.manifest {
+                let volume = project.volume_of(key);
+                let found = ask_nodes(client, &project.name, &volume, manifest).await?;
+                let refusal = conflict(key, &outcome.paths(key, &found.conflicts));
+                refusals.extend(refusal.map(|it| format!("not all files have arrived: {it}")));
+            }
+        }
+        fail_with(refusals)
     }
 
     /// On a terminal, asks before data is overwritten.
@@ -336,17 +273,71 @@ impl Files {
             });
             // The same files of another project could go with that one before they are deployed.
             let is_foreign = !project.record.artifacts.contains(&id.to_string());
-            if (is_foreign || !is_stored)
-                && let Some((tree, blob)) = self.archives.remove(&id)
-            {
-                let blob = blob.map_or_else(|| tree.blob(), Ok)?;
-                if blob.digest == id {
-                    image::push_files(client, &project.name, &shown(key), tree, blob).await?;
-                    pushed.insert(id);
-                }
+            let outcome = self.outcomes.get_mut(key);
+            let (tree, blob) = match outcome.and_then(|outcome| outcome.archive.take()) {
+                Some(archive) => archive,
+                None => (Tree::default(), Tree::default().blob()?),
+            };
+            if (is_foreign || !is_stored) && blob.digest == id && pushed.insert(id) {
+                image::push_files(client, &project.name, &shown(key), tree, blob).await?;
             }
         }
         Ok(pushed)
+    }
+}
+
+impl Outcome {
+    /// Files of the directory `key`, as users write them.
+    pub fn paths<'a>(
+        &self,
+        key: &Path,
+        files: impl IntoIterator<Item = &'a String>,
+    ) -> Vec<String> {
+        let shown = |file: &String| match self.shipment.version.is_file || file.is_empty() {
+            true => shown(key),
+            false => shown(&normalized(&key.join(path_of(file)))),
+        };
+        files.into_iter().map(shown).collect()
+    }
+}
+
+/// The refusal for the files of a directory that both sides have changed.
+fn conflict(key: &Path, paths: &[String]) -> Option<String> {
+    let item = |path: &String| {
+        let is_plain = |letter: char| letter.is_alphanumeric() || "./_-".contains(letter);
+        match path.chars().all(is_plain) {
+            true => path.clone(),
+            false => serde_json::Value::from(path.replace('$', "$$")).to_string(),
+        }
+    };
+    let items = Vec::from_iter(paths.iter().map(item)).join(", ");
+    Some(format!(
+        "both this checkout and a task have changed {}. To keep what the cluster has, add this \
+         to the Compose file:\n  x-orch: {{data: [{items}]}}\n\
+         To overwrite it, {}",
+        summary(paths)?,
+        sync_advice(key)
+    ))
+}
+
+/// How to copy a whole directory once.
+pub fn sync_advice(key: &Path) -> String {
+    let (path, word) = (shown(key), advice::quote(&shown(key)));
+    let command = advice::compose(&format!("up -d --sync {word}"));
+    format!("run \"{command}\", which lists and copies all local files of {path}")
+}
+
+/// The first few of some paths.
+pub fn summary(paths: &[String]) -> Option<String> {
+    const MAX_NAMED: usize = 3;
+    match paths.len() {
+        0 => None,
+        1..=MAX_NAMED => Some(paths.join(", ")),
+        all => Some(format!(
+            "{} and {} more",
+            paths[..MAX_NAMED].join(", "),
+            all - MAX_NAMED
+        )),
     }
 }
 
@@ -395,13 +386,8 @@ fn with_advice(error: &anyhow::Error) -> String {
              is enough"
         )
     } else {
-        error.to_string()
+        format!("{error:#}")
     }
-}
-
-fn is_too_large(error: &anyhow::Error) -> bool {
-    let cause = error.downcast_ref::<io::Error>();
-    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::FileTooLarge)
 }
 
 /// Whether a mount's source is a directory's volume, or one of its read-only versions.
@@ -433,6 +419,20 @@ fn find<'a>(project: &'a Project, needed: &BTreeSet<PathBuf>, typed: &Path) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn line_that_settles_a_conflict_is_valid_whatever_the_names() {
+        let paths = ["./conf/a", "./my conf, [old]: #1"].map(str::to_owned);
+        let text = conflict(Path::new("."), &paths).unwrap();
+        let line = text.lines().find(|line| line.starts_with("  x-orch"));
+        let bytes = line.unwrap().trim().as_bytes();
+        let root = orch_stack_file::parse(orch_stack_file::Source { name: "", bytes }).unwrap();
+        let listed = root.get("x-orch").unwrap().get("data").unwrap().items();
+        assert_eq!(
+            Vec::from_iter(listed.iter().filter_map(|it| it.as_text())),
+            paths
+        );
+    }
 
     #[test]
     fn directory_has_diverged_only_if_tasks_run_on_several_written_copies() {

@@ -1,94 +1,85 @@
 //! Says where the project's directories live, and how they differ from the local ones.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-
 use anyhow::Result;
 use orch_api_types::orch::NodeVolume;
 
-use crate::advice;
 use crate::args::ProjectFlags;
-use crate::commands::compose::data::files::{self, Files};
+use crate::commands::compose::data::comparison::Intent;
+use crate::commands::compose::data::files::{self, Files, summary, sync_advice};
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
 use crate::commands::compose::{Cluster, deployed};
-use crate::output;
 use crate::project::Project;
-use crate::project::decision::Notice;
-use crate::project::directory::shown;
+use crate::project::directory::{Mode, shown};
+use crate::{advice, output};
 
 impl Files {
-    /// Says where each data directory lives, and prints the notices.
-    pub fn describe_data(
-        &self,
-        project: &Project,
-        needed: &BTreeSet<PathBuf>,
-        volumes: &[NodeVolume],
-    ) {
-        for (key, shipment) in self
-            .shipments
-            .iter()
-            .filter(|(key, _)| needed.contains(*key))
-        {
+    /// After a deployment: says where the data lives, and fails if a file has not arrived.
+    pub async fn conclude(&self, cluster: &Cluster, project: &Project) -> Result<()> {
+        let mut outcomes = self.outcomes.values();
+        let volumes = match outcomes.any(|it| it.shipment.mode != Mode::ReadOnly) {
+            true => deployed::volumes(cluster, project).await?.volumes,
+            false => Vec::new(),
+        };
+        self.describe_data(project, &volumes);
+        self.check_arrival(&cluster.client, project).await
+    }
+
+    /// Says where each directory that may have data lives, and which deployed files stay.
+    pub fn describe_data(&self, project: &Project, volumes: &[NodeVolume]) {
+        for (key, outcome) in &self.outcomes {
             let (path, volume) = (shown(key), project.volume_of(key));
-            let place = place_of(&volume, volumes);
-            if shipment.is_data {
+            let (shipment, place) = (outcome.shipment, place_of(&volume, volumes));
+            let ships_files = shipment
+                .version
+                .inventory
+                .is_some_and(|it| it.shipped > Some(0));
+            if shipment.is_data && !ships_files {
                 output::diagnostic(&format!(
                     "{path} is data: it lives in the volume {volume}{place}"
                 ));
-            }
-            output::diagnostic(&match self.notices.get(key) {
-                Some(Notice::Copied) => format!(
+            } else if shipment.mode == Mode::Auto && (shipment.is_data || outcome.is_new) {
+                output::diagnostic(&format!(
                     "{path} lives in the volume {volume}{place}: what tasks write there does not \
                      reach the local copy"
-                ),
-                Some(Notice::Absent) => {
-                    format!("{path} is missing or empty here, so it keeps its deployed files")
-                }
-                Some(Notice::Incomplete) => format!(
-                    "WARNING: {path} had files outside Git that this checkout may lack. If the \
-                     service needs them, deploy it from the checkout that has them"
-                ),
-                Some(Notice::LeftOut) | None => continue,
-            });
-        }
-    }
-
-    /// Says where the writes of tasks keep local changes from arriving, and how to settle that.
-    pub fn warn_of_left_out(&self, project: &Project, needed: &BTreeSet<PathBuf>) {
-        for key in needed {
-            if self.notices.get(key) != Some(&Notice::LeftOut) {
-                continue;
+                ));
             }
-            let (path, volume) = (shown(key), project.volume_of(key));
-            output::warn_once(&match project.is_only_given(key) {
-                true => format!(
-                    "tasks have written to the volume {volume}, so the local files of {path} were \
-                     not copied into it. If nothing needs its data, run \"orchctl volume rm \
-                     {volume}\""
-                ),
-                false => left_out(&path),
-            });
+            if outcome.is_absent {
+                output::diagnostic(&format!(
+                    "{path} is missing or empty here, so it keeps its deployed files"
+                ));
+            } else if let Some(files) = summary(&outcome.paths(key, &outcome.lacking)) {
+                output::diagnostic(&format!(
+                    "{path} keeps what another checkout has deployed outside of Git: {files}"
+                ));
+            }
         }
     }
-}
 
-fn left_out(path: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "./_-".contains(letter);
-    let item = match path.chars().all(is_plain) {
-        true => path.to_owned(),
-        false => serde_json::json!(path.replace('$', "$$")).to_string(),
-    };
-    let word = shlex::try_quote(path).unwrap_or(path.into());
-    format!(
-        "tasks have written to {path}, so its local files were not copied to the cluster. To \
-         settle that, add one of these lines to the Compose file:\n  \
-         x-orch: {{files: [{item}]}}  # local changes always arrive, and overwrite what tasks \
-         wrote\n  \
-         x-orch: {{data: [{item}]}}   # the local files are only the initial content\n\
-         To copy them just once, run \"{}\", which lists them first",
-        advice::compose(&format!("up -d --sync {word}"))
-    )
+    /// Names the local files that differ from the cluster's, and that no deployment sends.
+    pub fn warn_of_left_out(&self, project: &Project) {
+        for (key, outcome) in &self.outcomes {
+            if let Some(error) = &outcome.unreadable {
+                output::warn_once(&format!(
+                    "no local change of {} is deployed: {error}. If it is data, list it under \
+                     x-orch.data",
+                    shown(key)
+                ));
+            }
+            let Some(files) = summary(&outcome.paths(key, &outcome.unsent)) else {
+                continue;
+            };
+            let volume = project.volume_of(key);
+            let remedy = match project.is_only_given(key) {
+                true => format!("remove the volume with \"orchctl volume rm {volume}\""),
+                false => sync_advice(key),
+            };
+            output::warn_once(&format!(
+                "the cluster keeps its own version of {files}: what the project does not ship \
+                 only fills a new volume. To send it, {remedy}"
+            ));
+        }
+    }
 }
 
 /// For the commands that send no files: says which local changes these `services` do not get.
@@ -102,19 +93,16 @@ pub async fn warn_of_unsent(
     let deployed = deployed::read(cluster, &project, stored).await?;
     files::nest(&mut project, &deployed)?;
     let needed = project.directories_of(&project.select(services, false)?);
-    let files = Files::read(&project, &needed, &deployed, (&[], false))?;
-    files.warn_of_left_out(&project, &needed);
-    for (key, next) in files
-        .shipments
-        .iter()
-        .filter(|(key, _)| needed.contains(*key))
-    {
-        let volume = project.volume_of(key);
-        let mut current = deployed.shipments(&volume);
-        if !next.is_data && current.all(|current| !current.version.has_same_files(next.version)) {
+    let (both, naming) = ((&project, &deployed), (&[][..], Intent::Name));
+    let files = Files::read(&cluster.client, both, &needed, naming).await?;
+    files.warn_of_left_out(&project);
+    files.problems.iter().for_each(|it| output::warn_once(it));
+    for (key, outcome) in &files.outcomes {
+        let changes = outcome.changes.iter();
+        let stale = outcome.paths(key, changes.filter(|it| !outcome.conflicts.contains(*it)));
+        if let Some(files) = summary(&stale) {
             output::warn_once(&format!(
-                "the local changes of {} are not deployed: run \"{}\"",
-                shown(key),
+                "the local changes of {files} are not deployed: run \"{}\"",
                 advice::compose("up -d")
             ));
         }
@@ -139,25 +127,6 @@ fn place_of(volume: &str, volumes: &[NodeVolume]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lines_that_settle_a_directory_are_valid_whatever_its_name() {
-        for path in ["./conf", "./my conf, [old]: #1"] {
-            let text = left_out(path);
-            let lines = text.lines().filter(|line| line.starts_with("  x-orch"));
-            let mut kinds = Vec::new();
-            for line in lines {
-                let bytes = line.trim().as_bytes();
-                let root =
-                    orch_stack_file::parse(orch_stack_file::Source { name: "", bytes }).unwrap();
-                for (kind, paths) in root.get("x-orch").unwrap().as_map().unwrap() {
-                    assert_eq!(paths.items()[0].as_text(), Some(path));
-                    kinds.push(kind.clone());
-                }
-            }
-            assert_eq!(kinds, ["files", "data"]);
-        }
-    }
 
     #[test]
     fn data_lives_in_the_current_copy() {

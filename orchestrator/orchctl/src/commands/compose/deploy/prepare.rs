@@ -22,6 +22,7 @@ use super::orphans::{Handling, Orphans};
 use super::outline::{changed_outline, empty_volumes};
 use super::{branch, check};
 use crate::args::{ComposeUp, ProjectFlags};
+use crate::commands::compose::data::comparison::Intent;
 use crate::commands::compose::data::files::{self, Deployed, Files};
 use crate::commands::compose::data::given_path::GivenPaths;
 use crate::commands::compose::data::{import, volume_drivers};
@@ -130,8 +131,12 @@ impl<'a> Survey<'a> {
         }
         warn(&problems.note(project.check(selected)).unwrap_or_default());
         let directories = project.directories_of(selected);
-        let is_exact = args.force_recreate || purpose == Purpose::Restart;
-        let mut files = Files::read(project, &directories, &deployed, (&args.sync, is_exact))?;
+        let intent = match args.force_recreate || purpose == Purpose::Restart {
+            true => Intent::Replace,
+            false => Intent::Deploy,
+        };
+        let (both, request) = ((&*project, &deployed), (&args.sync[..], intent));
+        let mut files = Files::read(&cluster.client, both, &directories, request).await?;
         deployed.volumes.truncate(existing_volumes);
         files.imports.retain(|_| purpose != Purpose::Restart);
         problems.extend(&files.problems);
@@ -307,23 +312,19 @@ impl Prepared {
             output::line(&format!("Would import {}", shown(directory)))?;
         }
         warn(&self.outline);
-        self.files
-            .describe_data(&self.project, &self.directories, &[]);
-        self.files
-            .warn_of_left_out(&self.project, &self.directories);
+        self.files.describe_data(&self.project, &[]);
+        self.files.warn_of_left_out(&self.project);
         Ok(())
     }
 
-    /// The writable directories of `run --volume`.
-    pub fn given_directories(&self, service: &str) -> Vec<GivenDirectory> {
-        self.project
-            .given_directories(service, &self.files.shipments)
+    /// The writable directories of `run --volume`, or else those of the service itself.
+    pub fn writable_directories(&self, service: &str, are_given: bool) -> Vec<GivenDirectory> {
+        (self.project).writable_directories(service, &self.files.shipments, are_given)
     }
 
     /// Uploads and imports the directories that the specs mount.
     pub async fn send(&mut self, cluster: &Cluster) -> Result<()> {
-        self.files
-            .warn_of_left_out(&self.project, &self.directories);
+        self.files.warn_of_left_out(&self.project);
         self.pushed.extend(
             self.files
                 .push(&cluster.client, &self.stored, &self.directories)
@@ -338,7 +339,7 @@ impl Prepared {
         }
         let mut shipments = self.files.shipments.values();
         if shipments.any(|shipment| shipment.mode != Mode::ReadOnly) {
-            deployed::report_writes(cluster, &self.stored).await?;
+            deployed::report_writes(&cluster.client, &self.project.name).await?;
         }
         Ok(())
     }
@@ -352,18 +353,7 @@ impl Prepared {
             ));
         }
         warn(&self.outline);
-        if self
-            .files
-            .shipments
-            .values()
-            .any(|shipment| shipment.is_data)
-            || !self.files.notices.is_empty()
-        {
-            let found = deployed::volumes(cluster, &self.project).await?;
-            self.files
-                .describe_data(&self.project, &self.directories, &found.volumes);
-        }
-        Ok(())
+        self.files.conclude(cluster, &self.project).await
     }
 }
 

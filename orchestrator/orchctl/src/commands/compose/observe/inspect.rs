@@ -10,7 +10,6 @@ use serde_json::json;
 
 use crate::args::{ComposePort, ComposePs, Cp, ProjectFlags};
 use crate::commands::compose::replicas::{Snapshot, slot_of};
-use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
 use crate::commands::compose::{Cluster, deployed, lifecycle};
 use crate::commands::{cp, task};
@@ -211,8 +210,7 @@ pub async fn cp(cluster: &Cluster, project: &str, index: Option<u64>, args: &Cp)
     }
     if is_upload && is_stopped {
         // A directory may have turned into data, which a drain must not leave behind.
-        let stored = StoredProject::read(&cluster.client, project).await?;
-        deployed::report_writes(cluster, &stored).await?;
+        deployed::report_writes(&cluster.client, project).await?;
     }
     Ok(())
 }

@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use orch_api_types::orch::{PlanAccepted, PlanStatus};
-use orch_project::labels::ONE_OFF;
 
 use report::Report;
 pub use submission::Submission;
 use tokio::signal::unix::{self, Signal, SignalKind};
 
-use super::data::tracking::await_tracking;
 use super::stored::await_deletion;
 use crate::client::{self, Client, segment};
 use crate::commands::warn;
@@ -78,14 +76,6 @@ async fn attempt(
     if operation.is_empty() && submission.specs.is_empty() {
         return Ok(true);
     }
-    let (mut changed, names) = (
-        Vec::from_iter(project.services.values()),
-        operation.services(),
-    );
-    changed.retain(|service| {
-        !service.spec.labels.contains_key(ONE_OFF) && names.contains(&service.spec.name)
-    });
-    unless_interrupted(interrupts, await_tracking(client, &changed)).await?;
     let path = match submit(client, submission).await {
         Err(error) if error.is_conflict() => return Ok(false),
         path => path?,
