@@ -77,6 +77,29 @@ const HOOKS: &[&str] = &[
     "pre_stop: [{command: 'sh -c \"test -s /tmp/start\"'}]",
 ];
 
+/// A global service, and one that needs longer than its grace period to save its data.
+const SLOW_AND_GLOBAL: &str = r#"  agent:
+    image: busybox:1.35
+    stop_signal: SIGKILL
+    command: sh -c 'cat /proc/sys/kernel/random/uuid >/tmp/start; exec sleep 1d'
+    deploy: {mode: global, placement: {constraints: [node.hostname==n1]}}
+  slow:
+    image: busybox:1.35
+    stop_grace_period: 1s
+    command: >-
+      sh -c 'trap "sleep 3; echo saved >>/mnt/data/saved; exit" TERM;
+      cat /proc/sys/kernel/random/uuid >/tmp/start; sleep 1d & wait'
+    volumes: ['slow:/mnt/data']"#;
+
+/// Each story outside of the gate ends with two of these.
+const STOPS: &[&str] = &[
+    "compose stop -t 30 agent slow; observe; compose start",
+    "compose restart -t 30 agent slow",
+    "compose up -d -t 30 --force-recreate agent slow",
+    "compose down -t 30; compose up -d",
+    "compose kill agent slow; observe; compose start",
+];
+
 /// A service with its sidecar, and the network. Compose cannot `run` a service while its container
 /// has the address.
 const FIXED_ADDRESS: &str = "  fixed:
@@ -188,9 +211,9 @@ fn compose_file(random: &mut StdRng, variety: Variety) -> String {
         lines.extend(keys.iter().map(|key| format!("    {key}")));
     }
     if variety != Variety::First {
-        lines.push(FIXED_ADDRESS.to_owned());
+        lines.extend([SLOW_AND_GLOBAL, FIXED_ADDRESS].map(str::to_owned));
     }
-    lines.push("volumes: {shared: {}}".to_owned());
+    lines.push("volumes: {shared: {}, slow: {}}".to_owned());
     lines.push("secrets: {password: {file: ./password}}".to_owned());
     lines.push("configs: {note: {content: noted}}\n".to_owned());
     lines.join("\n")
@@ -207,7 +230,9 @@ fn story(random: &mut StdRng, variety: Variety) -> String {
         let with_file = r#"COMPOSE="$COMPOSE -f compose.yaml""#;
         lines.insert(0, format!("{}; {with_file}", super::USE_COMPOSE_5));
     }
-    for step in 1..=STEPS {
+    let stops = if variety == Variety::First { 0 } else { 2 };
+    for step in 1..=STEPS + stops {
+        let commands = if step > STEPS { STOPS } else { &commands };
         let command = commands[random.random_range(..commands.len())]
             .replace("NAME", SERVICES[random.random_range(..SERVICES.len())])
             .replace("STEP", &step.to_string());
