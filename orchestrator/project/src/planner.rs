@@ -410,14 +410,15 @@ impl<'a> Planner<'a> {
     /// The services with what each waits for, dependencies first.
     fn in_order<'s>(&self, services: &'s Names) -> Vec<(&'s String, Dependencies)> {
         let is_selected = |name: &str| services.contains(name);
-        let with_dependencies =
-            |name: &'s String| (name, self.graph.starts_after(name, &is_selected));
+        let layers = self.graph.layers();
+        let with_dependencies = |name: &'s String| {
+            (
+                name,
+                self.graph.starts_after_in(&layers, name, &is_selected),
+            )
+        };
         let mut ordered = Vec::from_iter(services.iter().map(with_dependencies));
-        // Outside of a cycle, a service reaches more others than any of its dependencies does.
-        ordered.sort_by_cached_key(|(name, _)| {
-            let reached = self.graph.dependencies(name);
-            reached.len() - usize::from(reached.contains(name.as_str()))
-        });
+        ordered.sort_by_cached_key(|(name, _)| layers.of(name));
         ordered
     }
 

@@ -43,7 +43,8 @@ pub(crate) fn awaited_tasks<'a>(
     group: &str,
 ) -> BTreeMap<&'a String, Vec<&'a Arc<Task>>> {
     let graph = graph(state, group);
-    let services = state.sleepers(group).map(|service| {
+    let running = state.sleepers(group).filter(|service| !service.is_off());
+    let services = running.map(|service| {
         let name = &service.spec.name;
         let runs = state
             .tasks_of(Some(&service.id))

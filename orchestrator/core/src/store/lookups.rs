@@ -124,15 +124,6 @@ impl State {
             .flat_map(|service| self.tasks_of(Some(&service.id)))
     }
 
-    /// The services of a service's sleep group, if it has one.
-    pub(crate) fn sleeping_with(&self, service: &Service) -> impl Iterator<Item = &Arc<Service>> {
-        service
-            .spec
-            .sleep_group()
-            .into_iter()
-            .flat_map(|group| self.sleepers(group))
-    }
-
     /// The task that has kept addresses for this one while their slot slept.
     pub(crate) fn address_keeper(&self, task: &Task) -> Option<&Arc<Task>> {
         let slot = (task.service()?.clone(), task.slot()?.clone());

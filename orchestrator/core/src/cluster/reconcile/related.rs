@@ -58,11 +58,18 @@ pub(super) fn draining_services(state: &State, project: &str) -> Vec<Unit> {
 /// and drains connect to them in one of the states, however indirectly.
 pub(super) fn closure(mut open: Vec<Unit>, states: [&State; 2]) -> BTreeSet<Unit> {
     let (mut units, mut projects) = (BTreeSet::new(), BTreeSet::new());
+    let mut sleep_groups = BTreeSet::new();
     while let Some(unit) = open.pop() {
         if !units.contains(&unit) {
             for state in states {
                 add_neighbors(&mut open, state, &unit);
                 let service = unit.service().and_then(|id| state.service(id));
+                if let Some(group) = service.and_then(|service| service.spec.sleep_group())
+                    && sleep_groups.insert(group)
+                {
+                    let members = states.iter().flat_map(|version| version.sleepers(group));
+                    open.extend(members.map(|member| Unit::Service(member.id.clone())));
+                }
                 if let Some(project) = service.and_then(|service| state.project_of(service))
                     && projects.insert(&project.name)
                 {
@@ -85,7 +92,7 @@ fn add_neighbors(units: &mut Vec<Unit>, state: &State, unit: &Unit) {
     match unit {
         Unit::Service(id) => {
             if let Some(service) = state.service(id) {
-                let members = state.group_of(service).chain(state.sleeping_with(service));
+                let members = state.group_of(service);
                 units.extend(members.map(|member| Unit::Service(member.id.clone())));
                 let joining = state.tasks_joining(&service.spec.name);
                 units.extend(joining.map(|task| Unit::of(task)));

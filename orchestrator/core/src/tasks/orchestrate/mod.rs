@@ -68,6 +68,7 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
     let mut canaries = Slots::of_canaries(scope.tasks(tx));
     let mut services: Vec<Arc<Service>> = scope.services(tx).cloned().collect();
     services.sort_by_cached_key(|service| sidecars::rank(tx, service));
+    let mut order = sleep::WakeOrder::default();
     for service in services {
         if tx.is_stopped_for_rehearsal(&service.id) {
             continue;
@@ -102,8 +103,8 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
                 }
                 false => {
                     let is_held = service.canary().is_some()
-                        && (service.is_stopped || sleep::awaits_dependencies(tx, &service));
-                    keep_running(tx, service, &mut slots, (clockwork, alarm));
+                        && (service.is_stopped || order.holds(tx, &service));
+                    keep_running(tx, service, &mut slots, &mut order, (clockwork, alarm));
                     // A canary starts at once, and its failure would roll the update back.
                     if !is_held {
                         canary::keep_running(
@@ -128,6 +129,7 @@ fn keep_running(
     tx: &mut Tx<'_>,
     service: Arc<Service>,
     slots: &mut Slots,
+    order: &mut sleep::WakeOrder,
     (clockwork, alarm): (Clockwork, &mut Alarm),
 ) {
     let service = verdict::judge(tx, service, slots, alarm);
@@ -165,7 +167,7 @@ fn keep_running(
     turns::take(tx, &mut pass, slots, woken);
     turns::of_drains(tx, &mut pass, slots);
     failover::give_up(tx, &stable, slots, alarm);
-    if !sleep::awaits_dependencies(tx, &service) {
+    if !order.holds(tx, &service) {
         start::start_waiting(tx, slots, alarm);
     }
     slots.record_volumes(tx);

@@ -1,4 +1,4 @@
-//! Projects wake as `up` would start them, also with failed services and updates.
+//! How projects wake, also with finished scripts, failed services and updates.
 
 use orch_project::graph::{Condition, Dependency};
 
@@ -88,7 +88,7 @@ fn start_first() -> ServiceSpec {
 }
 
 #[test]
-fn failed_service_is_reported_in_its_sleep_and_wakes_but_jobs_do_not() {
+fn failed_service_is_reported_in_its_sleep_and_wakes_but_jobs_and_finished_scripts_do_not() {
     let mut scene = Scene::new(1);
     let [seed, migrate, web] =
         ["shop_seed", "shop_migrate", "shop_web"].map(|name| scene.deploy(spec(name, "")));
@@ -114,7 +114,7 @@ fn failed_service_is_reported_in_its_sleep_and_wakes_but_jobs_do_not() {
     assert!(scene.newest(&web).is_serving());
     assert_eq!(
         [&seed, &migrate].map(|id| scene.bench.tasks(id).len()),
-        [2, 1]
+        [1, 1]
     );
     scene.report(&web, TaskState::Failed);
     assert_eq!(scene.bench.wanted(&web), [], "the policy applies again");

@@ -13,7 +13,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 pub use obstacle::sleep_obstacle;
 use orch_project::graph::Condition;
-pub(super) use order::awaits_dependencies;
+pub(super) use order::WakeOrder;
 
 use super::replace;
 use super::slots::{Slot, Slots, should_restart};
@@ -23,7 +23,7 @@ use crate::base::time::Timestamp;
 use crate::objects::sleep::WAKE_TIMEOUT;
 use crate::objects::{Reason, Service, SleepPhase, SlotId, Task};
 use crate::store::{State, Tx};
-use crate::tasks::task_state::DesiredState;
+use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// The shortest pause before a task that has failed while waking is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -56,8 +56,10 @@ fn mark(tx: &mut Tx<'_>, service: &Service, slot: &mut Slot) {
     };
     let continues =
         |task: &Arc<Task>| !task.status.state.is_terminal() || should_restart(task, slot);
-    let wakes =
-        slot.wanted().any(continues) || (!should_restart(&last, slot) && is_revived(tx, service));
+    let wakes = slot.wanted().any(continues)
+        || (!should_restart(&last, slot)
+            && !is_finished_script(service, &last)
+            && is_revived(tx, service));
     if !wakes {
         return;
     }
@@ -101,7 +103,14 @@ fn keep_addresses(tx: &mut Tx<'_>, slot: &mut Slot) {
     });
 }
 
-/// Whether waking replaces a service's ended tasks, as `up` does, whatever its restart policy says.
+/// Whether a task has done its work. A second run of a script may reset the data.
+fn is_finished_script(service: &Service, task: &Task) -> bool {
+    task.status.state == TaskState::Complete
+        && service.spec.endpoint.ports.is_empty()
+        && !service.spec.is_routed()
+}
+
+/// Whether waking replaces a service's ended tasks, whatever its restart policy says.
 fn is_revived(state: &State, service: &Service) -> bool {
     state
         .member(service)

@@ -1,10 +1,11 @@
 //! The order in which the services of a group stop and start.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_project::Names;
-use orch_project::graph::{Condition, Dependency};
+use orch_project::graph::{Condition, Dependency, Graph, Layers};
 use orch_project::readiness::{Baseline, Goal, Mode, Readiness, judge};
 
 use super::{is_retried, slots_of, waking_since};
@@ -21,26 +22,50 @@ use crate::tasks::orchestrate::slots::{Slot, should_restart};
 /// How long a service waits for its dependents beyond their drain times and grace periods.
 const EXIT_MARGIN: Duration = Duration::from_secs(45);
 
-/// Whether a waking service must not start yet. The end of the phase is the deadline.
-pub(in crate::tasks::orchestrate) fn awaits_dependencies(state: &State, service: &Service) -> bool {
-    let Some((since, group)) = waking_since(state, service).zip(service.spec.sleep_group()) else {
-        return false;
-    };
-    let has_had_turn = tasks_since(state, service, since).any(|task| {
-        task.reason() == Some(Reason::Restart) || (task.is_successor() && task.has_started())
-    });
-    if has_had_turn {
-        return false;
+/// The dependencies of the waking groups, each worked out once in a pass.
+#[derive(Default)]
+pub(in crate::tasks::orchestrate) struct WakeOrder(BTreeMap<String, (Graph, Layers)>);
+
+impl WakeOrder {
+    /// Whether a waking service must not start yet. The end of the phase is the deadline.
+    pub(in crate::tasks::orchestrate) fn holds(
+        &mut self,
+        state: &State,
+        service: &Service,
+    ) -> bool {
+        let Some((since, group)) = waking_since(state, service).zip(service.spec.sleep_group())
+        else {
+            return false;
+        };
+        let has_had_turn = tasks_since(state, service, since).any(|task| {
+            task.reason() == Some(Reason::Restart) || (task.is_successor() && task.has_started())
+        });
+        if has_had_turn || service.is_off() {
+            return false;
+        }
+        let (graph, layers) = self.0.entry(group.to_owned()).or_insert_with(|| {
+            let graph = graph(state, group);
+            let layers = graph.layers();
+            (graph, layers)
+        });
+        // A job does not run again, so its dependents wait for what the job would have waited for.
+        let (mut open, mut seen) = (vec![service.spec.name.as_str()], BTreeSet::new());
+        while let Some(dependent) = open.pop() {
+            for (name, edge) in graph.direct(dependent) {
+                let is_unmet = |needed: &Arc<Service>| {
+                    is_going_to_run(state, needed) && !is_met(state, needed, *edge, since)
+                };
+                if layers.of(name) < layers.of(dependent)
+                    && state.service_by_name(name).is_some_and(is_unmet)
+                {
+                    return true;
+                } else if seen.insert(name) {
+                    open.push(name);
+                }
+            }
+        }
+        false
     }
-    let (graph, name) = (graph(state, group), service.spec.name.as_str());
-    // A job does not run again, so its dependents wait for what the job would have waited for.
-    let chain = graph.dependencies(name).into_iter().chain([name]);
-    let mut edges = chain.flat_map(|name| graph.starts_after(name, &|_| true));
-    edges.any(|(name, edge)| {
-        state.service_by_name(&name).is_some_and(|needed| {
-            is_going_to_run(state, needed) && !is_met(state, needed, edge, since)
-        })
-    })
 }
 
 fn tasks_since<'a>(
