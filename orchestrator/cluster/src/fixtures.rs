@@ -39,6 +39,7 @@ pub fn service(bits: u128, name: &str) -> Service {
         trial: None,
         deployer: None,
         is_stopped: false,
+        restarted_from: None,
     }
 }
 

@@ -65,6 +65,11 @@ fn health_checks_and_daily_commands_behave_as_under_docker_compose() -> Result<(
 }
 
 #[test]
+fn containers_last_and_stop_as_under_docker_compose() -> Result<()> {
+    compare(&["lasting"])
+}
+
+#[test]
 fn names_secrets_and_stopped_jobs_behave_as_under_docker_compose() -> Result<()> {
     compare(&["details"])
 }

@@ -185,6 +185,7 @@ fn service(number: u32, constraint: Option<&str>) -> Service {
         trial: None,
         deployer: None,
         is_stopped: false,
+        restarted_from: None,
     }
 }
 

@@ -7,6 +7,7 @@
 
 pub mod agent;
 pub mod artifacts;
+pub(crate) mod inheritance;
 pub(crate) mod monitor;
 pub mod orchestrate;
 pub(crate) mod references;

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use super::files::Files;
 use super::folder;
 use super::hooks::HookRunner;
+use super::inheritance::Heirs;
 use super::saved::SavedAssignment;
 use crate::engine::{Engine, EngineError};
 use crate::options::Options;
@@ -36,6 +37,7 @@ pub async fn cleanup(options: &Options, node: Option<&NodeId>) -> anyhow::Result
     let data_plane = DataPlane::sweep(&options.bpf_dir).await;
     let files = Files::below(&options.run_dir).remove();
     let hooks = HookRunner::new(engine, &options.run_dir).remove();
+    let heirs = Heirs::below(&options.run_dir).remove();
     // Everything was tried before the first error is returned.
     data_plane.context("cannot remove the data plane")?;
     containers.context("cannot remove the containers of this node's tasks")?;
@@ -43,6 +45,7 @@ pub async fn cleanup(options: &Options, node: Option<&NodeId>) -> anyhow::Result
     networks.context("cannot remove the cluster's networks from the engine")?;
     files.context("cannot remove the secrets and configs of tasks")?;
     hooks.context("cannot remove the records of hooks")?;
+    heirs.context("cannot remove the records of inherited containers")?;
     durable::remove(&folder).with_context(|| format!("cannot remove {}", folder.display()))
 }
 

@@ -11,7 +11,7 @@ use orch_core::networking::network::Protocol;
 use orch_core::objects::Problem;
 use orch_core::objects::mount::Mount;
 use orch_core::objects::node::NodeDescription;
-use orch_core::objects::{Network, Reason, StoredFile, Task};
+use orch_core::objects::{Network, StoredFile, Task};
 use orch_core::tasks::agent::Action;
 use tokio::sync::mpsc;
 
@@ -19,6 +19,7 @@ use super::docker_socket::DockerSocket;
 use super::engine_rules;
 use super::files::Files;
 use super::hooks::HookRunner;
+use super::inheritance::Heirs;
 use super::networks::Networks;
 use crate::artifacts::Artifacts;
 use crate::engine::{Engine, EngineError, NewContainer, SpecError, new_container};
@@ -33,8 +34,10 @@ use crate::volumes::Volumes;
 pub enum Subject {
     /// A task of this node, and its container once there is one.
     Task(Box<Task>, Option<String>),
-    /// A container whose task is gone.
-    Container(String),
+    /// A task that has no container yet, and the one that it may inherit.
+    Heir(Box<Task>, String),
+    /// A task that is gone, and its container.
+    Container(TaskId, String),
 }
 
 /// Carries out actions. Cheap to clone; each clone may be busy with another task.
@@ -52,6 +55,8 @@ pub struct Executor {
     pub networks: Networks,
     /// Keeps the secrets and configs of the tasks.
     pub files: Files,
+    /// Gives them the containers of earlier tasks.
+    pub heirs: Heirs,
     /// Runs their hooks.
     pub hooks: HookRunner,
     /// Corrects their `/etc/hosts`.
@@ -70,8 +75,8 @@ impl Executor {
         if let Err(error) = self.files.tidy(assignment) {
             tracing::warn!(%error, "cannot remove secrets and configs of finished tasks");
         }
-        if let Err(error) = self.hooks.tidy(assignment) {
-            tracing::warn!(%error, "cannot remove the records of finished tasks' hooks");
+        if let Err(error) = self.hooks.tidy(assignment).and(self.heirs.tidy(assignment)) {
+            tracing::warn!(%error, "cannot remove the records of finished tasks");
         }
     }
 
@@ -82,12 +87,13 @@ impl Executor {
         subject: &Subject,
         assignment: &Arc<Assignment>,
     ) -> Result<(), EngineError> {
-        let (task, container) = match subject {
-            Subject::Task(task, container) => (Some(task.as_ref()), container.as_deref()),
-            Subject::Container(id) => (None, Some(id.as_str())),
+        let (owner, task, container) = match subject {
+            Subject::Task(task, container) => (&task.id, Some(task.as_ref()), container.as_deref()),
+            Subject::Heir(task, old) => return self.prepare(task, Some(old), assignment).await,
+            Subject::Container(task, id) => (task, None, Some(id.as_str())),
         };
         match (action, task, container) {
-            (Action::Prepare, Some(task), _) => self.prepare(task, assignment).await,
+            (Action::Prepare, Some(task), _) => self.prepare(task, None, assignment).await,
             (Action::Start, Some(task), Some(id)) => self.start(task, id, assignment).await,
             (Action::Stop, task, Some(id)) => {
                 if let Some(task) = task {
@@ -104,15 +110,20 @@ impl Executor {
                 }
                 Ok(())
             }
-            (Action::Remove, _, Some(id)) => self.engine.remove_container(id).await,
+            (Action::Remove, _, Some(id)) => self.engine.remove_container_of(id, owner).await,
             // Without a container, there is nothing to stop or remove. The next inspection shows
             // what to do.
             (Action::Prepare | Action::Start | Action::Stop | Action::Remove, _, _) => Ok(()),
         }
     }
 
-    /// Prepares a task's networks, image and container.
-    async fn prepare(&self, task: &Task, assignment: &Arc<Assignment>) -> Result<(), EngineError> {
+    /// Prepares a task's networks, image and container. That is the `old` one, if it fits.
+    async fn prepare(
+        &self,
+        task: &Task,
+        old: Option<&str>,
+        assignment: &Arc<Assignment>,
+    ) -> Result<(), EngineError> {
         // On the host network nothing is redirected, and the predecessor may still listen.
         if let Some(ports) = assignment.host_ports.get(&task.id)
             && !task.spec.is_on_host()
@@ -153,11 +164,13 @@ impl Executor {
         self.artifacts
             .fetch_files(&task.spec.container, &report_progress)
             .await?;
-        if task.reason() == Some(Reason::Sleep) && task.spec.container.options().only_reports_health
-        {
+        if task.may_wake() && task.spec.container.options().only_reports_health {
             self.engine.hasten_health_check(&mut new.body).await?;
         }
-        self.create(&task, new).await?;
+        match old {
+            Some(old) if self.heirs.inherit(&self.engine, &task, old, &new).await? => {}
+            Some(_) | None => self.create(&task, new).await?,
+        }
         // Marks the volumes that the engine has just created.
         self.volumes.prepare(&task, assignment).await.map(drop)
     }

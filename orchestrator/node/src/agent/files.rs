@@ -77,7 +77,8 @@ impl Files {
         self.keep_in_memory()?;
         let shared = Shared::open(self.folder.join(service.as_str()))?;
         shared.admit(&contents, disk::free(&self.folder).unwrap_or(u64::MAX))?;
-        let folder = self.folder.join(task.id.as_str());
+        // An inherited container has its mounts from the first task.
+        let folder = self.folder.join(task.origin().as_str());
         fs::create_dir_all(&folder)?;
         let provide = |(index, (file, content)): (usize, (&FileMount, &Content<'_>))| {
             let path = folder.join(index.to_string());
@@ -142,11 +143,15 @@ impl Files {
             let is_of = |id: &TaskId| name.to_str() == Some(id.as_str());
             let is_shared = |task: &Task| name.to_str() == task.service().map(ServiceId::as_str);
             let tasks = assignment.tasks.iter();
+            let users = tasks
+                .clone()
+                .filter(|it| is_of(&it.id) || is_of(it.origin()));
+            let mut users = users.peekable();
             let mut live = tasks.filter(|task| !task.status.state.is_terminal());
             if live.any(|task| is_shared(task)) {
                 services.push(Shared::open(entry.path())?);
-            } else if let Some(task) = assignment.tasks.iter().find(|task| is_of(&task.id)) {
-                if task.status.state.is_terminal() {
+            } else if users.peek().is_some() {
+                if users.all(|task| task.status.state.is_terminal()) {
                     empty_files(&entry.path())?;
                 }
             } else if !assignment.unreadable.keys().any(is_of) {

@@ -12,7 +12,7 @@ use orch_core::objects::task::TaskStatus;
 use orch_core::tasks::agent::hooks::{HookedTask, keep_error};
 use orch_core::tasks::agent::sidecars::{Peer, Sidecars};
 use orch_core::tasks::agent::{
-    self, Action, Container, ContainerState, Refusal, Step, container_name,
+    self, Action, Container, ContainerState, Health, Refusal, Step, container_name,
 };
 use orch_core::tasks::task_state::{DesiredState, TaskState};
 use tokio::sync::mpsc;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::ending::Ending;
 use super::executor::{Executor, Subject};
 use super::hooks::{HookProgress, HooksEnded};
+use super::inheritance::Bequest;
 use super::primary::{Probe, Target};
 use super::readiness::{OpenPort, Readiness};
 use super::task_process::TaskProcess;
@@ -44,6 +45,8 @@ pub(super) struct Job {
     probe: Option<Probe>,
     pub readiness: Readiness,
     pub hooks: HookProgress,
+    /// See [`TaskStatus::inherited_at`].
+    pub inherited_at: Option<Timestamp>,
 }
 
 type Saving = Shared<BoxFuture<'static, ()>>;
@@ -74,6 +77,7 @@ impl Job {
             probe: None,
             readiness: Readiness::default(),
             hooks: HookProgress::default(),
+            inherited_at: None,
         }
     }
 
@@ -170,6 +174,28 @@ impl Job {
         }
     }
 
+    /// A container that a backup has paused keeps its clients: they wait instead of failing.
+    pub fn overlook_backup_pause(&self, seen: Option<&mut Container>, executor: &Executor) {
+        if let Some((seen, known)) = seen.zip(self.container.as_ref())
+            && let ContainerState::Running { health, .. } = &mut seen.state
+            && let ContainerState::Running { health: before, .. } = known.state
+            && *health == Health::Paused
+            && executor.volumes.is_frozen(&seen.id)
+        {
+            *health = before;
+        }
+    }
+
+    /// When it needs attention although nothing has happened.
+    pub fn next_retry(&self) -> Option<Instant> {
+        let paused = match self.work {
+            Work::Paused(until) => Some(until),
+            Work::Idle | Work::Acting(..) | Work::Looking => None,
+        };
+        let ending = self.ending.map(|ending| ending.until);
+        paused.into_iter().chain(ending).min()
+    }
+
     /// Takes the result of an inspection.
     pub fn see(&mut self, mut container: Option<Container>) {
         let now = Instant::now();
@@ -220,6 +246,7 @@ impl Job {
         );
         keep_error(&self.status, &mut status);
         status.primary_answer = self.status.primary_answer;
+        status.inherited_at = self.inherited_at.or(self.status.inherited_at);
         self.status = status.clone();
         outbox.insert(id.clone(), status);
     }
@@ -263,14 +290,17 @@ impl Job {
         }
     }
 
-    pub fn subject(&self) -> Option<Subject> {
+    pub fn subject(&self, id: &TaskId, bequest: &Bequest) -> Option<Subject> {
         let container = self
             .container
             .as_ref()
             .map(|container| container.id.clone());
-        match &self.task {
-            Some(task) => Some(Subject::Task(Box::new(task.clone()), container)),
-            None => container.map(Subject::Container),
+        match (&self.task, bequest) {
+            (Some(task), Bequest::Container(old)) => {
+                Some(Subject::Heir(Box::new(task.clone()), old.clone()))
+            }
+            (Some(task), _) => Some(Subject::Task(Box::new(task.clone()), container)),
+            (None, _) => container.map(|container| Subject::Container(id.clone(), container)),
         }
     }
 

@@ -22,6 +22,7 @@ pub(crate) mod files;
 mod fitness;
 mod floating;
 mod hooks;
+mod inheritance;
 mod intake;
 mod job;
 mod kept_ports;
@@ -159,7 +160,8 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     serve_containers(&mut loops, &plane, &ledger, &assigned, &files);
     let (networks, keeper) = networks::keeper(engine.clone(), ledger.clone(), assigned.clone());
     loops.start("engine networks", keeper);
-    let (observer, observing) = observer::observe(engine.clone(), node_id.clone());
+    let heirs = inheritance::Heirs::below(&options.run_dir);
+    let (observer, observing) = observer::observe(engine.clone(), node_id.clone(), heirs.clone());
     loops.start("engine events", observing);
     let (progress, progressed) = mpsc::channel(64);
     let volumes = Volumes::new(&node_id, &options, &client, &assigned, leases);
@@ -168,6 +170,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let artifacts = Artifacts::new(&options, client, assigned.clone());
     loops.keep("artifacts", artifacts.clone(), Artifacts::keep);
     let executor = executor::Executor {
+        heirs,
         hooks: hooks::HookRunner::new(engine.clone(), &options.run_dir),
         engine,
         artifacts,

@@ -11,11 +11,13 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt as _;
 use orch_core::base::ids::{NodeId, TaskId};
+use orch_core::base::time::Timestamp;
 use orch_core::tasks::agent::Container;
 use orchd_loops::{Loop, round};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::inheritance::Heirs;
 use crate::engine::{ContainerEvent, Engine, EngineError, Inspections, TaskContainer};
 
 /// Pause before an engine that is away is tried again.
@@ -37,6 +39,8 @@ pub enum Observation {
     },
     /// One task's container, or that there is none.
     One(TaskId, Option<Container>),
+    /// One task has inherited its container at this time. The state of that follows.
+    Inherited(TaskId, Timestamp),
     /// One task's process got this signal.
     Signalled(TaskId, i32),
     /// One task's process ended with this code; the engine has not cleaned up yet.
@@ -61,7 +65,7 @@ pub struct Observer {
 }
 
 /// Returns the channels, and the observer, which the caller must start.
-pub fn observe(engine: Engine, node: NodeId) -> (Observer, impl Loop) {
+pub fn observe(engine: Engine, node: NodeId, heirs: Heirs) -> (Observer, impl Loop) {
     let (found, seen) = mpsc::channel(QUEUE);
     let (looks, requests) = mpsc::channel(QUEUE);
     (
@@ -69,6 +73,7 @@ pub fn observe(engine: Engine, node: NodeId) -> (Observer, impl Loop) {
         Watcher {
             engine,
             node,
+            heirs,
             look_again: LOOK_AGAIN,
             found,
             requests,
@@ -96,6 +101,7 @@ impl From<EngineError> for Stop {
 struct Watcher {
     engine: Engine,
     node: NodeId,
+    heirs: Heirs,
     look_again: Duration,
     found: mpsc::Sender<Observation>,
     requests: mpsc::Receiver<Look>,
@@ -134,7 +140,7 @@ impl Watcher {
         let mut events = self
             .engine
             .container_events(&self.node, SystemTime::now())?;
-        let interrupted = self.engine.interrupted_containers().await?;
+        let mut interrupted = self.engine.interrupted_containers().await?;
         let mut inspections = Inspections::default();
         round(self.list(&mut inspections, true)).await?;
         if std::mem::replace(away, false) {
@@ -153,7 +159,10 @@ impl Watcher {
                     None => return Ok(()),
                 },
                 (task, seen) = inspections.next() => {
-                    let container = seen.filter(|seen| seen.task == task);
+                    let mut container = seen.filter(|seen| seen.task == task);
+                    if let Some(at) = container.as_mut().and_then(|it| self.heirs.correct(it)) {
+                        self.send(Observation::Inherited(task.clone(), at)).await?;
+                    }
                     let container = container.map(|seen| interrupted.mark(seen.container));
                     self.send(Observation::One(task, container)).await?;
                 }
@@ -272,6 +281,7 @@ mod tests {
         let mut watcher = Watcher {
             engine: Engine::new(&socket),
             node: NodeId::from_random(1),
+            heirs: Heirs::below(dir.path()),
             look_again: Duration::from_millis(1),
             found,
             requests,
@@ -285,7 +295,9 @@ mod tests {
                     engine_is_back,
                 } => lists.push((containers.into_keys().collect::<Vec<_>>(), engine_is_back)),
                 Observation::One(task, container) => break (task, container),
-                other @ (Observation::Signalled(..) | Observation::Exited(..)) => {
+                other @ (Observation::Inherited(..)
+                | Observation::Signalled(..)
+                | Observation::Exited(..)) => {
                     panic!("{other:?}")
                 }
             }

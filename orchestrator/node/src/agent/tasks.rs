@@ -14,7 +14,7 @@ use orch_core::objects::Problem;
 use orch_core::objects::options::primary::PrimaryAnswer;
 use orch_core::objects::task::{TaskOwner, TaskStatus};
 use orch_core::tasks::agent::sidecars::{Peer, Sidecars};
-use orch_core::tasks::agent::{self, Action, Container, ContainerState, Health, Refusal, Step};
+use orch_core::tasks::agent::{self, Action, Refusal, Step};
 use orch_core::tasks::task_state::TaskState;
 use orchd_loops::{Loop, panics};
 use tokio::sync::{mpsc, watch};
@@ -26,6 +26,7 @@ use super::engine_rules;
 use super::executor::Executor;
 use super::fitness::Status;
 use super::hooks::HooksEnded;
+use super::inheritance::{self, Bequest};
 use super::job::{Job, Work, unknown};
 use super::observer::{Look, Observation, Observer};
 use super::primary::Probe;
@@ -57,6 +58,8 @@ pub struct Tasks {
     host: watch::Receiver<Status>,
     jobs: BTreeMap<TaskId, Job>,
     sidecars: Sidecars,
+    /// The tasks that wait for the container of an earlier one.
+    waiting_heirs: BTreeSet<TaskId>,
     workers: JoinSet<Finished>,
     /// The current assignment; nothing is done before the first one.
     assignment: Option<Arc<Assignment>>,
@@ -82,7 +85,7 @@ impl Loop for Tasks {
         self.assigned.mark_changed();
         let (reports, looks) = (self.reports.clone(), self.observer.looks.clone());
         loop {
-            let retry_at = self.next_retry();
+            let retry_at = self.jobs.values().filter_map(Job::next_retry).min();
             let wake = tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now));
             tokio::select! {
                 changed = self.assigned.changed() => match changed {
@@ -160,6 +163,7 @@ impl Tasks {
             host,
             jobs: BTreeMap::new(),
             sidecars: Sidecars::default(),
+            waiting_heirs: BTreeSet::new(),
             workers: JoinSet::new(),
             assignment: None,
             listed: false,
@@ -275,15 +279,22 @@ impl Tasks {
                 self.advance_all();
             }
             Observation::One(id, mut container) => {
-                self.overlook_backup_pause(&id, container.as_mut());
                 match self.jobs.get_mut(&id) {
-                    Some(job) => job.see(container),
+                    Some(job) => {
+                        job.overlook_backup_pause(container.as_mut(), &self.executor);
+                        job.see(container);
+                    }
                     None if container.is_some() => {
                         self.jobs.insert(id.clone(), Job::new(container));
                     }
                     None => return,
                 }
                 self.advance(&id);
+            }
+            Observation::Inherited(id, at) => {
+                if let Some(job) = self.jobs.get_mut(&id) {
+                    job.inherited_at = Some(at);
+                }
             }
             Observation::Signalled(id, signal) => {
                 if let Some(job) = self.jobs.get_mut(&id)
@@ -306,19 +317,6 @@ impl Tasks {
                     self.advance(&id);
                 }
             }
-        }
-    }
-
-    /// A container that a backup has paused keeps its clients: they wait instead of failing.
-    fn overlook_backup_pause(&self, id: &TaskId, seen: Option<&mut Container>) {
-        let known = self.jobs.get(id).and_then(|job| job.container.as_ref());
-        if let Some((seen, known)) = seen.zip(known)
-            && let ContainerState::Running { health, .. } = &mut seen.state
-            && let ContainerState::Running { health: before, .. } = known.state
-            && *health == Health::Paused
-            && self.executor.volumes.is_frozen(&seen.id)
-        {
-            *health = before;
         }
     }
 
@@ -384,19 +382,6 @@ impl Tasks {
         }
     }
 
-    fn next_retry(&self) -> Option<Instant> {
-        let times = self.jobs.values().flat_map(|job| {
-            let paused = match job.work {
-                Work::Paused(until) => Some(until),
-                Work::Idle | Work::Acting(..) | Work::Looking => None,
-            };
-            paused
-                .into_iter()
-                .chain(job.ending.map(|ending| ending.until))
-        });
-        times.min()
-    }
-
     /// Inspects the containers of jobs whose pause is over, and those that should have ended.
     fn retry(&mut self) {
         let now = Instant::now();
@@ -419,8 +404,14 @@ impl Tasks {
         self.advance_each(BTreeSet::from([id.clone()]));
     }
 
-    /// Advances these jobs, and the owners and sidecars that have waited for them.
-    fn advance_each(&mut self, mut open: BTreeSet<TaskId>) {
+    /// Advances these jobs, and the owners, sidecars and heirs that have waited for them.
+    fn advance_each(&mut self, open: BTreeSet<TaskId>) {
+        self.advance_with_peers(open);
+        let heirs = std::mem::take(&mut self.waiting_heirs);
+        self.advance_with_peers(heirs);
+    }
+
+    fn advance_with_peers(&mut self, mut open: BTreeSet<TaskId>) {
         while let Some(id) = open.pop_first() {
             self.advance_job(&id);
             let peer = self.jobs.get(&id).map_or(Peer::GONE, Job::peer);
@@ -433,6 +424,7 @@ impl Tasks {
         let Some(assignment) = self.assignment.clone().filter(|_| self.listed) else {
             return;
         };
+        let bequest = inheritance::bequest(id, &self.jobs);
         let Some(job) = self.jobs.get_mut(id) else {
             return;
         };
@@ -458,9 +450,15 @@ impl Tasks {
                     self.jobs.remove(id);
                     return;
                 }
+                Step::Act(Action::Prepare) if bequest == Bequest::Pending => {
+                    self.waiting_heirs.insert(id.clone());
+                    return;
+                }
                 Step::Act(action) => {
                     tracing::debug!(task = %id, ?action, "next");
-                    let Some(subject) = job.subject() else { return };
+                    let Some(subject) = job.subject(id, &bequest) else {
+                        return;
+                    };
                     let executor = self.executor.clone();
                     let (task, assignment) = (id.clone(), Arc::clone(&assignment));
                     let worker = self.workers.spawn(async move {

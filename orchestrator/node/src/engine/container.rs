@@ -232,7 +232,7 @@ pub fn new_container(
 
 /// The entries for `/etc/hosts` that lead a task's own names to its first address. A name that the
 /// spec has an entry for keeps that.
-fn own_hosts(task: &Task) -> Vec<String> {
+pub fn own_hosts(task: &Task) -> Vec<String> {
     let spec = &task.spec.container;
     let mut addresses = task
         .attachments

@@ -8,12 +8,13 @@ use bollard::query_parameters::EventsOptionsBuilder;
 use futures_util::{Stream, StreamExt as _};
 use orch_core::base::ids::{NodeId, TaskId};
 
-use super::{CALL_TIMEOUT, Engine, EngineError, labels};
+use super::{CALL_TIMEOUT, Engine, EngineError, labels, task_of};
 
 /// Events after which the state of a task's container has changed. Health events have the new
 /// health after a colon.
-const ACTIONS: [&str; 9] = [
+const ACTIONS: [&str; 10] = [
     "create",
+    "rename",
     "start",
     "kill",
     "die",
@@ -107,7 +108,10 @@ fn container_event(actor: EventActor) -> Option<ContainerEvent> {
     let exit_code = attributes.get("exitCode");
     let signal = attributes.get("signal");
     Some(ContainerEvent {
-        task: TaskId::parse(attributes.get(labels::TASK_ID)?).ok()?,
+        task: task_of(
+            attributes.get("name").map_or("", String::as_str),
+            &attributes,
+        )?,
         container: actor.id?,
         exit_code: exit_code.and_then(|code| code.parse().ok()),
         signal: signal.and_then(|signal| signal.parse().ok()),

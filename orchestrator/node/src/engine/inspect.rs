@@ -17,7 +17,7 @@ use orch_core::tasks::agent::{Container, ContainerState, Exit, Health};
 use super::error::found;
 use super::stop::stop_signal;
 use super::swarm::names_in_swarm;
-use super::{CALL_TIMEOUT, Engine, EngineError, labels, makes_packet_rules};
+use super::{CALL_TIMEOUT, Engine, EngineError, labels, makes_packet_rules, task_of};
 
 /// A container that was made for a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub struct TaskContainer {
     pub task: TaskId,
     /// Its container.
     pub container: Container,
+    /// When that started last, as the engine writes it.
+    pub started_at: String,
 }
 
 /// An endpoint of any running container, also of one that orchd did not make.
@@ -92,7 +94,16 @@ impl Engine {
             .map_err(self.error())?;
         let mut found = BTreeMap::new();
         for listed in list {
-            let task = listed.labels.as_ref().and_then(task_of);
+            let name = listed
+                .names
+                .iter()
+                .flatten()
+                .next()
+                .map_or("", String::as_str);
+            let task = listed
+                .labels
+                .as_ref()
+                .and_then(|labels| task_of(name, labels));
             if let (Some(task), Some(id)) = (task, listed.id) {
                 found.entry(task).or_insert(id);
             }
@@ -200,13 +211,14 @@ fn named_container(answer: ContainerInspectResponse, is_stopping: bool) -> Optio
     })
 }
 
-/// The task whose container has these labels.
-fn task_of(labels: &HashMap<String, String>) -> Option<TaskId> {
-    TaskId::parse(labels.get(labels::TASK_ID)?).ok()
-}
-
 fn task_container(answer: ContainerInspectResponse) -> Option<TaskContainer> {
     let config = answer.config?;
+    let started_at = answer
+        .state
+        .as_ref()?
+        .started_at
+        .clone()
+        .unwrap_or_default();
     let state = container_state(answer.state?, &config);
     let mut mounts = answer.mounts.iter().flatten();
     // Only volumes have a name.
@@ -214,7 +226,8 @@ fn task_container(answer: ContainerInspectResponse) -> Option<TaskContainer> {
         mount.name.as_ref().is_some_and(|name| !name.is_empty()) && mount.rw == Some(true)
     });
     Some(TaskContainer {
-        task: task_of(config.labels.as_ref()?)?,
+        task: task_of(&answer.name.unwrap_or_default(), config.labels.as_ref()?)?,
+        started_at,
         container: Container {
             id: answer.id?,
             hostname: config.hostname.unwrap_or_default(),

@@ -70,9 +70,12 @@ impl Interrupted {
     }
 
     /// Marks an interrupted container, so that its task fails.
-    pub fn mark(&self, mut container: Container) -> Container {
+    pub fn mark(&mut self, mut container: Container) -> Container {
         if let ContainerState::Ended(exit) = &mut container.state {
             exit.is_interrupted = self.0.contains(&container.id) && exit.error.is_empty();
+        } else {
+            // Its next end is its own.
+            self.0.remove(&container.id);
         }
         container
     }

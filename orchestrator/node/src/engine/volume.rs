@@ -150,7 +150,9 @@ impl Engine {
             .filter_map(|found| {
                 let label = |key| found.labels.as_ref()?.get(key);
                 let node = label(labels::NODE_ID).and_then(|id| NodeId::parse(id).ok());
-                let task = label(labels::TASK_ID).and_then(|id| TaskId::parse(id).ok());
+                let name_of_container = found.names.as_ref()?.first()?;
+                let labels = found.labels.as_ref();
+                let task = labels.and_then(|labels| super::task_of(name_of_container, labels));
                 let mut mounts = found.mounts.iter().flatten();
                 let can_write = mounts
                     .any(|mount| mount.name.as_deref() == Some(name) && mount.rw != Some(false));

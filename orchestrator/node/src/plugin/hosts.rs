@@ -17,7 +17,7 @@ use anyhow::Context as _;
 use orch_core::base::ids::NetworkId;
 use orch_core::objects::Task;
 
-use crate::engine::Engine;
+use crate::engine::{Engine, own_hosts};
 
 /// The hosts files of the tasks that are starting. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -27,7 +27,14 @@ pub struct HostsFiles(Arc<Mutex<State>>);
 struct State {
     /// The engine's data directory. Cached, because `/info` runs several programs.
     data_root: Option<PathBuf>,
-    starting: BTreeMap<(NetworkId, IpAddr), PathBuf>,
+    starting: BTreeMap<(NetworkId, IpAddr), HostsFile>,
+}
+
+#[derive(Debug, Clone)]
+struct HostsFile {
+    path: PathBuf,
+    /// The task's own names as `NAME:ADDRESS`, if its container was created with another address.
+    own_hosts: Vec<String>,
 }
 
 /// Keeps a hosts file registered until it is dropped.
@@ -36,7 +43,7 @@ pub(crate) struct Registration<'a>(&'a HostsFiles, PathBuf);
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
         let Self(files, own) = self;
-        files.state().starting.retain(|_, path| path != own);
+        files.state().starting.retain(|_, file| file.path != *own);
     }
 }
 
@@ -61,11 +68,18 @@ impl HostsFiles {
                 return None;
             }
         };
+        let mut file = HostsFile {
+            path: path.clone(),
+            own_hosts: Vec::new(),
+        };
+        if task.container_origin.is_some() {
+            file.own_hosts = own_hosts(task);
+        }
         let mut state = self.state();
         for attachment in &task.attachments {
             for address in task.addresses_of(attachment) {
                 let endpoint = (attachment.network.clone(), address);
-                state.starting.insert(endpoint, path.clone());
+                state.starting.insert(endpoint, file.clone());
             }
         }
         Some(Registration(self, path))
@@ -88,12 +102,12 @@ impl HostsFiles {
     /// Corrects the entry for this address, if its task is starting. After a failure the task still
     /// starts: most programs accept either form.
     pub(super) async fn correct(&self, network: NetworkId, address: IpAddr) {
-        let path = self.state().starting.get(&(network, address)).cloned();
-        let (Some(path), IpAddr::V4(address)) = (path, address) else {
+        let file = self.state().starting.get(&(network, address)).cloned();
+        let (Some(HostsFile { path, own_hosts }), IpAddr::V4(address)) = (file, address) else {
             return;
         };
         let correcting = tokio::task::spawn_blocking(move || {
-            if let Err(error) = correct_entry(&path, address) {
+            if let Err(error) = correct_entry(&path, address, &own_hosts) {
                 tracing::warn!(path = %path.display(), %error, "cannot correct a task's hosts file");
             }
         });
@@ -102,10 +116,18 @@ impl HostsFiles {
 }
 
 /// Writes in place, because the file is already bind-mounted in the container.
-fn correct_entry(path: &Path, address: Ipv4Addr) -> io::Result<()> {
+fn correct_entry(path: &Path, address: Ipv4Addr, own_hosts: &[String]) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let text = io::read_to_string(&file)?;
     let mut corrected = text.replace(&format!("\n::ffff:{address}\t"), &format!("\n{address}\t"));
+    for (name, address) in own_hosts.iter().filter_map(|entry| entry.split_once(':')) {
+        // The engine writes these entries before those of the container's networks.
+        let is_entry = |line: &&str| line.split_once('\t').is_some_and(|(_, rest)| rest == name);
+        if let Some(former) = text.lines().find(is_entry) {
+            corrected =
+                corrected.replace(&format!("\n{former}\n"), &format!("\n{address}\t{name}\n"));
+        }
+    }
     // Engines before 28 omit no entry, and write this file after joining (`initializeNetworking`).
     if let Ok(hostname) = std::fs::read_to_string(path.with_file_name("hostname")) {
         let entry = entry(address, hostname.trim());
@@ -138,9 +160,21 @@ mod tests {
         let directory = tempfile::tempdir()?;
         let mounted = tempfile::NamedTempFile::new_in(&directory)?;
         std::fs::write(&mounted, format!("{others}::ffff:10.0.0.3\tweb\n"))?;
-        correct_entry(mounted.path(), Ipv4Addr::new(10, 0, 0, 3))?;
+        correct_entry(mounted.path(), Ipv4Addr::new(10, 0, 0, 3), &[])?;
         let text = io::read_to_string(mounted)?;
         assert_eq!(text, format!("{others}10.0.0.3\tweb\n"));
+        Ok(())
+    }
+
+    #[test]
+    fn own_name_of_an_inherited_container_gets_the_new_address() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let hosts = directory.path().join("hosts");
+        std::fs::write(&hosts, "::1\tlocalhost\n10.0.0.2\tdb\n10.0.0.2\tother\n")?;
+        let own = ["db:10.0.0.3".to_owned()];
+        correct_entry(&hosts, Ipv4Addr::new(10, 0, 0, 3), &own)?;
+        let expected = "::1\tlocalhost\n10.0.0.3\tdb\n10.0.0.2\tother\n";
+        assert_eq!(std::fs::read_to_string(&hosts)?, expected);
         Ok(())
     }
 
@@ -151,7 +185,7 @@ mod tests {
         std::fs::write(&hosts, "127.0.0.1\tlocalhost\n")?;
         std::fs::write(directory.path().join("hostname"), "app.example.com\n")?;
         for _ in 0..2 {
-            correct_entry(&hosts, Ipv4Addr::new(10, 0, 0, 3))?;
+            correct_entry(&hosts, Ipv4Addr::new(10, 0, 0, 3), &[])?;
             let expected = "127.0.0.1\tlocalhost\n10.0.0.3\tapp.example.com app\n";
             assert_eq!(std::fs::read_to_string(&hosts)?, expected);
         }

@@ -147,11 +147,17 @@ impl Sampler {
                 // It is part of the node's figure, so both must be from the same moment.
                 running.sample.memory = cgroup.working_set();
             }
-            if let Some((score, cgroup)) = running.probation_score.zip(running.cgroup.as_ref())
-                && now - running.first_seen >= probation::PERIOD
-                && probation::end(self.host.proc(), &cgroup.processes(), score)
-            {
-                running.probation_score = None;
+            if let Some((score, cgroup)) = running.probation_score.zip(running.cgroup.as_ref()) {
+                let set =
+                    |score| probation::set_score(self.host.proc(), &cgroup.processes(), score);
+                if now - running.first_seen >= probation::PERIOD && set(0) {
+                    running.probation_score = None;
+                } else if now - running.first_seen < probation::PERIOD
+                    && task.container_origin.is_some()
+                {
+                    // Its container starts with the score of an earlier task.
+                    set(score);
+                }
             }
             self.running.insert(task.id.clone(), running);
         }

@@ -53,6 +53,15 @@ pub struct Selection {
     pub until: Option<u64>,
 }
 
+impl Selection {
+    /// The same without the lines that earlier tasks have written in the container of this one.
+    fn of(self, task: &Task) -> Self {
+        let inherited_at = task.status.inherited_at.unwrap_or_default();
+        let since = self.since.max(inherited_at.as_nanos());
+        Self { since, ..self }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Output {
     Stdout,
@@ -210,7 +219,18 @@ impl Reader {
 
     fn add(&mut self, source: Source, selection: Selection, state: &State) {
         for task in source.tasks(state) {
-            self.begin(task, selection);
+            // A service's log also has the lines of a container whose first tasks are gone.
+            let is_whole = matches!(source, Source::Service { .. })
+                && task::sharing(state, task)
+                    .all(|other| other.status.inherited_at > task.status.inherited_at);
+            self.begin(
+                task,
+                if is_whole {
+                    selection
+                } else {
+                    selection.of(task)
+                },
+            );
         }
         if selection.follow {
             // A task that starts later has only new lines.
@@ -225,7 +245,7 @@ impl Reader {
             if let Some(task) = change.new {
                 let found = self.followed.iter().find(|(source, _)| source.has(task));
                 if let Some((_, &selection)) = found {
-                    self.begin(task, selection);
+                    self.begin(task, selection.of(task));
                 }
             } else if let Some(removed) = change.old {
                 self.begun.remove(&removed.id);

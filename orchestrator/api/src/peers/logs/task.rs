@@ -9,7 +9,10 @@ use futures_util::StreamExt as _;
 use http::header::HOST;
 use http::{HeaderName, Request, StatusCode};
 use orch_core::base::ids::{NodeId, TaskId};
+use orch_core::base::time::Timestamp;
 use orch_core::objects::Task;
+use orch_core::store::State;
+use orch_project::labels::PROJECT;
 use orchd_cluster::manager::now;
 use orchd_loops::Backoff;
 use orchd_node::engine::LogText;
@@ -217,6 +220,7 @@ impl TaskLog {
             let mut lines = Vec::new();
             let decoded = decode(&mut decoder, block, &mut lines);
             let mut new = Vec::with_capacity(lines.len());
+            self.end_at_heir();
             for Timed { time, line } in lines {
                 position.pass(time);
                 if position.is_beyond(self.position) {
@@ -235,6 +239,15 @@ impl TaskLog {
                 return end;
             }
         }
+    }
+
+    /// Leaves the lines of a task that has inherited the container to that task.
+    fn end_at_heir(&mut self) {
+        let state = self.shared.manager.state();
+        let times = sharing(&state, &self.task).filter_map(|other| other.status.inherited_at);
+        let later = times.filter(|time| Some(*time) > self.task.status.inherited_at);
+        let ends = later.map(Timestamp::as_nanos).chain(self.selection.until);
+        self.selection.until = ends.min();
     }
 
     async fn give_up(mut self, reason: &str) -> Outcome {
@@ -267,6 +280,15 @@ impl TaskLog {
                 .await,
         );
     }
+}
+
+/// The other tasks that have had the container of this one.
+pub fn sharing<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Task>> {
+    let id = |task: &'a Task| task.status.container.as_ref().map(|it| &it.id);
+    let is_of_project = task.spec.container.labels.contains_key(PROJECT);
+    let tasks = is_of_project.then(|| state.tasks_of(task.service()));
+    let others = tasks.into_iter().flatten().filter(|it| it.id != task.id);
+    others.filter(move |other| id(other) == id(task))
 }
 
 /// Adds the lines in the next pieces of a response to `lines`. Fails if no more follow.

@@ -111,7 +111,8 @@ async fn of_member(
 /// On a worker: the id of its container for a task id from `compose ps -q`.
 pub(super) async fn own_compose_task(api: &Api, text: &str) -> Option<String> {
     let task = TaskId::parse(text).ok()?;
-    let filters = json!({ "label": [format!("{}={task}", labels::TASK_ID), PROJECT] }).to_string();
+    // An inherited container has the task's id only in its name.
+    let filters = json!({ "name": [task], "label": [labels::TASK_ID, PROJECT] }).to_string();
     let filters = utf8_percent_encode(&filters, NON_ALPHANUMERIC);
     let path = format!("/containers/json?all=1&filters={filters}");
     let listed = api.upstream.get_unless_hung(&path, GLANCE).await.ok()?;
@@ -136,7 +137,13 @@ fn own_task<'a>(listed: &'a Value, text: &str, host: &str) -> Option<&'a Value> 
     let named = all()
         .filter(|found| found["State"] == "running")
         .find(is_named);
-    let mut by_id = all().filter(|found| label(found, labels::TASK_ID).starts_with(text));
+    let has_id = |found: &&'a Value| {
+        let name = found["Names"][0].as_str().unwrap_or_default();
+        let heir = name.rsplit_once('.').map(|(_, id)| id);
+        heir.unwrap_or(label(found, labels::TASK_ID))
+            .starts_with(text)
+    };
+    let mut by_id = all().filter(has_id);
     named.or_else(|| by_id.next().filter(|_| by_id.next().is_none()))
 }
 

@@ -85,7 +85,8 @@ pub fn find_container<'a>(state: &'a State, text: &str) -> Option<TaskContainer<
         let is_of_project = task.spec.container.labels.contains_key(PROJECT);
         return is_of_project.then(|| TaskContainer::of(task)).flatten();
     } else if text.len() >= SHORT_ID && is_hexadecimal(text) {
-        return all(state).find(|found| found.id.starts_with(text));
+        let holders = all(state).filter(|found| found.id.starts_with(text));
+        return holders.max_by_key(|found| found.rank(state));
     }
     let (name, place) = text.split_once('.').unwrap_or((text, ""));
     let Some(service) = state.service_by_name(name) else {
@@ -155,7 +156,10 @@ pub fn choose_container<'a>(
     }
     let fits =
         |of: &TaskContainer<'_>| of.id.starts_with(text) || of.task.id.as_str().starts_with(text);
-    let fitting: Vec<_> = all(state).filter(fits).collect();
+    let mut fitting: Vec<_> = all(state).filter(fits).collect();
+    // Tasks that have inherited a container share its id.
+    fitting.sort_by_key(|of| (of.id, std::cmp::Reverse(of.rank(state))));
+    fitting.dedup_by_key(|of| of.id);
     match fitting[..] {
         [one] if !text.is_empty() => Ok(one),
         [] if find_task(state, text).is_ok() => Err(ControlError::FailedPrecondition(format!(

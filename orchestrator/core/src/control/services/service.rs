@@ -86,6 +86,7 @@ pub fn create_service(tx: &mut Tx<'_>, mut spec: ServiceSpec) -> Result<ServiceI
         trial: None,
         deployer: None,
         is_stopped: false,
+        restarted_from: None,
     });
     if estimate.is_some() {
         tx.update_stats(&id, |stats| stats.estimated_memory = estimate);
@@ -254,6 +255,7 @@ fn with_spec(tx: &Tx<'_>, mut service: Service, spec: ServiceSpec) -> Service {
         cron::begin(&mut service, tx.now());
     } else if !service.spec.task.is_equivalent(&spec.task) {
         service.spec_version += 1;
+        service.restarted_from = None;
     }
     if let Some(runs) = &mut service.runs
         && !has_same_times(&service.spec.labels, &spec.labels)

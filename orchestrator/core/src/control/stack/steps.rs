@@ -20,7 +20,7 @@ use crate::control::{Actor, Command, ControlError, is_unchanged};
 use crate::objects::service::UpdateStatus;
 use crate::objects::stack::PlannedService;
 use crate::objects::{
-    FileKind, ImageRef, PlanInput, RegistryCredentials, Service, ServiceSpec, StackPlan, TaskSpec,
+    FileKind, ImageRef, PlanInput, RegistryCredentials, Service, ServiceSpec, StackPlan,
 };
 use crate::store::{ObjectKey, State, Tx};
 use crate::tasks::orchestrate::{self, cron, service_view};
@@ -139,6 +139,13 @@ pub(super) fn begin(
         verb,
     };
     match (&step.action, service) {
+        (Action::Await(goal), Some(service)) => {
+            let effect = lifecycle::reached(executor.tx, &service, stored, index, *goal);
+            Ok(Begun {
+                effect,
+                baseline: None,
+            })
+        }
         (Action::Await(_) | Action::Provide(_) | Action::TestTunnels, _)
         | (Action::Save | Action::Stage | Action::Replace | Action::Install, _) => {
             Ok(Begun::default())
@@ -176,8 +183,11 @@ pub(super) fn begin(
                     planned.spec = running_spec(executor.tx, service).unwrap_or(planned.spec);
                 }
             }
+            let restarted = service.clone().filter(|_| verb == Verb::Restart);
+            let first = restarted.and_then(|old| lifecycle::restarted_from(&old, &planned.spec));
             let begun = executor.deploy(service, planned, is_forced)?;
-            if verb == Verb::Rollback {
+            lifecycle::keep_containers(executor.tx, &step.name, first);
+            if verb == Verb::Rollback || first.is_some() {
                 skip_canary(executor.tx, &step.name);
             }
             Ok(begun)
@@ -209,7 +219,7 @@ fn running_spec(state: &State, service: &Service) -> Option<ServiceSpec> {
     Some(spec)
 }
 
-/// A rollback is urgent, and its version has served before.
+/// The version of a rollback or a restart has served before.
 fn skip_canary(tx: &mut Tx<'_>, name: &str) {
     if let Some(service) = tx
         .service_by_name(name)
@@ -224,13 +234,7 @@ fn skip_canary(tx: &mut Tx<'_>, name: &str) {
 
 /// The `force_update` of a deployed spec.
 fn force_update(service: &Service, spec: &ServiceSpec, is_forced: bool) -> u64 {
-    let is_like = |other: &ServiceSpec| {
-        let task = TaskSpec {
-            force_update: other.task.force_update,
-            ..spec.task.clone()
-        };
-        task.is_equivalent(&other.task)
-    };
+    let is_like = |other: &ServiceSpec| spec.task.is_like(&other.task);
     let moves_route = |other| {
         spec.options()
             .http

@@ -55,6 +55,10 @@ pub struct Service {
     /// Whether a Compose command has stopped it. It then gets no tasks, whatever its spec says.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
+    /// If only `compose restart` has changed its task spec lately: the `force_update` before that.
+    /// All tasks since then share their containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarted_from: Option<u64>,
 }
 
 impl Service {

@@ -54,6 +54,9 @@ impl Task {
             && self.status.state == TaskState::Pending
     }
 
+    /// The [scores](Self::probation_score) of a new task and of one that wakes.
+    pub const PROBATION_SCORES: [i64; 2] = [999, 499];
+
     /// Its `oom_score_adj` at first, if the kernel should kill it before the established tasks. Its
     /// room was made for an estimate, and others must not pay if that is too low. The scores are
     /// unusual ones, so that they can be told from those that a program chooses.
@@ -66,7 +69,7 @@ impl Task {
         }
         // A task that wakes has been measured before.
         let wakes = self.replaces.iter().any(|old| old.reason == Reason::Sleep);
-        Some(if wakes { 499 } else { 999 })
+        Some(Self::PROBATION_SCORES[usize::from(wakes)])
     }
 
     /// Whether it has failed or was rejected.

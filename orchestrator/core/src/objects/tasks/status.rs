@@ -29,6 +29,9 @@ pub struct TaskStatus {
     /// The last result of its service's primary check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_answer: Option<PrimaryAnswer>,
+    /// When it has inherited its container, by its node's clock. Older log lines are not its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited_at: Option<Timestamp>,
 }
 
 impl TaskStatus {
@@ -43,6 +46,7 @@ impl TaskStatus {
             cannot_stop: false,
             container: None,
             primary_answer: None,
+            inherited_at: None,
         }
     }
 

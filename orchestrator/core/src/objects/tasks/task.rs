@@ -108,6 +108,9 @@ pub struct Task {
     /// What a command gives it to exit, instead of its spec's grace period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Grace>,
+    /// If it inherits the container of an earlier task: the first task that had that container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container_origin: Option<TaskId>,
     /// How many tasks have claimed to be its service's primary since it did.
     #[serde(default, skip_serializing_if = "is_default")]
     pub later_primaries: u32,
@@ -181,6 +184,7 @@ impl Task {
             awaits_memory_on: None,
             is_kept: false,
             grace: None,
+            container_origin: None,
             later_primaries: 0,
             drain_wait: None,
             joined: BTreeMap::new(),

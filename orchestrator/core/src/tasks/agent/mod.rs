@@ -1,5 +1,5 @@
-//! A task has only one container, which is never started twice, unless it [`resumes`]. After a
-//! restart of the daemon, the container is found again by its label.
+//! A task has only one container, and never starts that twice, unless it [`resumes`]. After a
+//! restart of the daemon, the container is found again by its name and its labels.
 
 pub mod capture;
 pub mod deletion;

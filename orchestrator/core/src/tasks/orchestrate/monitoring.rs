@@ -37,8 +37,9 @@ pub(super) fn config(service: &Service) -> UpdateConfig {
 
 /// Whether a slot's old task exits before the new one starts.
 pub(super) fn stops_first(service: &Service) -> bool {
-    // Two tasks cannot share a port of their host, or an address.
+    // Two tasks cannot share a container, a port of their host, or an address.
     config(service).order == UpdateOrder::StopFirst
+        || service.restarted_from.is_some()
         || !service.host_ports().is_empty()
         || service.spec.task.has_fixed_address()
 }

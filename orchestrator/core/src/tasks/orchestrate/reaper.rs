@@ -9,6 +9,7 @@ use crate::base::ids::TaskId;
 use crate::base::scope::Scope;
 use crate::objects::Task;
 use crate::store::{ObjectKey, State, Tx};
+use crate::tasks::inheritance::keeps_containers;
 use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// Deletes the tasks that are no longer needed.
@@ -78,10 +79,14 @@ fn surplus(state: &State, slot: &Slot) -> Vec<TaskId> {
         .history()
         .filter(|t| t.has_started() && t.spec.is_stateful())
         .max_by_key(|t| t.is_wanted());
+    // The next task may inherit its container.
+    let last_holder = slot.history().rfind(|t| t.has_had_container());
+    let last_holder = last_holder.filter(|_| service.is_some_and(|of| keeps_containers(of)));
     // Restarts are counted in the history.
     let is_redundant = |task: &Task| counted == 0 && is_earlier_sleep(task, newest);
     ended
         .filter(|t| last_writer.is_none_or(|writer| writer.id != t.id))
+        .filter(|t| last_holder.is_none_or(|holder| holder.id != t.id))
         .filter(|t| failure.is_none_or(|failure| failure.id != t.id))
         .filter(|t| !t.keeps_addresses)
         .filter(|t| newest.slept_beside.as_ref() != Some(&t.id))

@@ -8,6 +8,7 @@ use super::slots::Slots;
 use crate::objects::volume::OperationKind;
 use crate::objects::{Service, Task};
 use crate::store::{State, Tx};
+use crate::tasks::inheritance::keeps_containers;
 use crate::tasks::task_state::DesiredState;
 use crate::volumes::volume_binding::Binding;
 
@@ -18,8 +19,11 @@ pub(super) fn keep_tasks(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) 
     }
     for slot in slots.0.values_mut() {
         slot.change(tx, |_, task| {
-            let may_have_run = task.node.is_some()
-                && matches!(task.desired, DesiredState::Running | DesiredState::Shutdown);
+            let may_have_run = match task.desired {
+                DesiredState::Running | DesiredState::Shutdown => task.node.is_some(),
+                DesiredState::Ready => task.container_origin.is_some(),
+                DesiredState::Remove => false,
+            };
             (may_have_run && !task.is_kept).then(|| Task {
                 is_kept: true,
                 ..task.clone()
@@ -32,7 +36,8 @@ pub(super) fn keep_tasks(tx: &mut Tx<'_>, service: &Service, slots: &mut Slots) 
 /// container would lead to the outdated copies.
 pub(super) fn is_still_kept(state: &State, task: &Task) -> bool {
     let service = task.service().and_then(|id| state.service(id));
-    if !task.is_kept || !service.is_some_and(|service| service.is_stopped) {
+    let is_needed = |service: &Service| service.is_stopped || awaits_heir(state, service, task);
+    if !task.is_kept || !service.is_some_and(|service| is_needed(service)) {
         return false;
     }
     let binding = Binding::of(state, task);
@@ -40,6 +45,16 @@ pub(super) fn is_still_kept(state: &State, task: &Task) -> bool {
         .operation()
         .is_some_and(|operation| operation.kind() == OperationKind::Move);
     !is_moving && !binding.strands(task)
+}
+
+/// Whether the next task of a slot may yet inherit a container from before the stop.
+fn awaits_heir(state: &State, service: &Service, kept: &Task) -> bool {
+    let tasks = state.tasks_of(Some(&service.id));
+    let mut later = tasks
+        .filter(|task| task.slot() == kept.slot() && task.desired != DesiredState::Remove)
+        .peekable();
+    let is_due = later.peek().is_some() || state.is_asleep(service);
+    is_due && keeps_containers(service) && !later.any(|task| task.has_had_container())
 }
 
 /// Ends all tasks of a stopped service.

@@ -242,6 +242,13 @@ fn is_up(task: &Task) -> bool {
 
 /// The old task runs until the new one is prepared or, with start-first, until the new one runs.
 fn wish(tx: &Tx<'_>, service: &Service, slot: &Slot) -> Wish {
+    if service.restarted_from.is_some() {
+        // The new task is prepared with the old one's container.
+        return Request::new(Reason::Update, slot.wanted().next().or(slot.newest()))
+            .stopping(slot.wanted(), DesiredState::Shutdown)
+            .with(Some(Successor::After(tx.now())))
+            .into();
+    }
     let stop_first = stops_first(service);
     // Of the tasks that do not serve, one is enough as a fallback. Otherwise they would pile up.
     let active = slot.wanted().filter(|task| task.is_active());

@@ -160,6 +160,7 @@ impl Group {
             !self.try_node(tx, task, nodes, with_volume)
         });
         self.return_after_sleep(tx, &mut tasks, nodes);
+        let mut waiting = self.return_to_containers(tx, &mut tasks, nodes);
         self.retry_rejected(tx, &mut tasks, nodes);
         // Clients of a host port know the node.
         if !self.request.ports.is_empty() {
@@ -167,7 +168,39 @@ impl Group {
         }
         self.spread(tx, &mut tasks, nodes, |_| true);
         self.succeed_in_place(tx, &mut tasks, nodes);
+        tasks.append(&mut waiting);
         tasks
+    }
+
+    /// Places tasks on the nodes with the containers that they can inherit, unless they fail there.
+    /// Takes out those that fit there as soon as their predecessors have exited.
+    fn return_to_containers(
+        &self,
+        tx: &mut Tx<'_>,
+        tasks: &mut Vec<Arc<Task>>,
+        nodes: &mut [NodeInfo],
+    ) -> Vec<Arc<Task>> {
+        let mut waiting = Vec::new();
+        tasks.retain(|task| {
+            let donor = self.history.donor(tx, task).filter(|old| !old.has_slept);
+            let Some((old, index)) =
+                donor.and_then(|old| Some((old, index_of(nodes, old.node.as_ref()?)?)))
+            else {
+                return true;
+            };
+            let info = &nodes[index];
+            let rejected = self.history.rejected_by(task, tx.now());
+            if info.is_failing(&self.request) || rejected.contains(&info.node.id) {
+                return true;
+            }
+            let waits = old.occupies_node() && self.can_run_on(&info.without(old, &self.request));
+            if self.try_node(tx, task, nodes, Some(index)) {
+                return false;
+            }
+            waiting.extend(waits.then(|| Arc::clone(task)));
+            !waits
+        });
+        waiting
     }
 
     /// Places waking tasks on their last nodes, which have their images, if there is room.
@@ -317,7 +350,10 @@ impl Group {
         }
         let (node, claimed) = info.add(&self.request);
         Binding::of(tx, task).settle_on(tx, &info.node);
+        let donor = self.history.donor(tx, task);
+        let donor = donor.filter(|old| old.node.as_ref() == Some(&node));
         let mut task = Task::clone(task);
+        task.container_origin = donor.map(|old| old.origin().clone());
         task.awaits_memory_on = None;
         task.replaces_in_place = old.is_some_and(|old| old.stops_first && old.node == node);
         if task.replaces_in_place {

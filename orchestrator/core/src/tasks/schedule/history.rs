@@ -12,6 +12,7 @@ use crate::base::time::Timestamp;
 use crate::objects::{Reason, SlotId, Task};
 use crate::store::State;
 use crate::store::usage::Usage;
+use crate::tasks::inheritance;
 use crate::tasks::task_state::{DesiredState, TaskState};
 
 /// The tasks of a service by slot, oldest first.
@@ -39,6 +40,11 @@ impl History {
         let slot = task.slot().and_then(|slot| self.0.get(slot));
         let all = slot.into_iter().flatten().rev().map(AsRef::as_ref);
         all.filter(|other| other.id != task.id)
+    }
+
+    /// The task whose container `task` inherits if it runs on the same node.
+    pub(super) fn donor<'a>(&'a self, state: &State, task: &'a Task) -> Option<&'a Task> {
+        inheritance::donor(state.service(task.service()?)?, task, self.before(task))
     }
 
     /// The task that still runs, and exits before `task` starts. Both can have the same place.

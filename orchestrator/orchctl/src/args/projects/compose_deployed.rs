@@ -82,7 +82,7 @@ pub enum DeployedCommand {
         #[arg(value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// Replace the tasks of services, one at a time, with the current files
+    /// Restart the replicas of services, one at a time, with the current files
     Restart {
         /// How long to wait.
         #[command(flatten)]

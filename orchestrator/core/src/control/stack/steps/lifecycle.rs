@@ -1,14 +1,17 @@
 //! The steps that start and stop a service, and the time that its tasks get to exit.
 
-use orch_project::plan::{Effect, Grace};
-use orch_project::readiness::TaskView;
+use std::time::Duration;
+
+use orch_project::plan::{Effect, Grace, Reached};
+use orch_project::readiness::{Goal, Readiness, TaskView};
+use orch_project::watch::Watch;
 
 use super::{Begun, Executor, running_spec, update};
 use crate::control::services::stopped;
 use crate::control::{Command, ControlError, update_service};
-use crate::objects::{Service, Task};
-use crate::store::Tx;
-use crate::tasks::orchestrate::{self, service_view};
+use crate::objects::{Service, ServiceSpec, StackPlan, Task};
+use crate::store::{State, Tx};
+use crate::tasks::orchestrate::{self, service_view, step_view};
 use crate::tasks::task_state::DesiredState;
 
 impl Executor<'_, '_> {
@@ -76,5 +79,55 @@ pub(super) fn impose_grace(tx: &mut Tx<'_>, service: &Service, grace: Option<Gra
             grace,
             ..Task::clone(&task)
         });
+    }
+}
+
+/// The [`Service::restarted_from`] after a restart with this spec; `None` if that brings new files,
+/// or if a canary tries another version.
+pub(super) fn restarted_from(service: &Service, spec: &ServiceSpec) -> Option<u64> {
+    let mut known = std::iter::once(&service.spec).chain(service.stable_spec());
+    let same = known.find(|known| known.task.is_like(&spec.task))?;
+    let first = service.restarted_from.unwrap_or(u64::MAX);
+    service
+        .canary()
+        .is_none()
+        .then_some(first.min(same.task.force_update))
+}
+
+/// Makes the update that a step has just begun a restart, if it is one.
+pub(super) fn keep_containers(tx: &mut Tx<'_>, name: &str, restarted_from: Option<u64>) {
+    if let Some(service) = tx
+        .service_by_name(name)
+        .filter(|_| restarted_from.is_some())
+    {
+        tx.put(Service {
+            restarted_from,
+            ..Service::clone(service)
+        });
+    }
+}
+
+/// The effect of a wait that is over as it begins, because its service needs no reconciliation. So
+/// a chain of such services takes one transaction.
+pub(super) fn reached(
+    state: &State,
+    service: &Service,
+    stored: &StackPlan,
+    index: usize,
+    goal: Goal,
+) -> Option<Effect> {
+    let plan = &stored.plan;
+    let start = &plan.steps[*plan.steps[index].needs.first()?];
+    let is_settled = service.is_off() || start.effect == Some(Effect::Unchanged);
+    if !is_settled || service.is_updating() {
+        return None;
+    }
+    let view = step_view(state, stored, index)?;
+    match Watch::default().check(view, &plan.baseline(index), goal, Duration::ZERO) {
+        Readiness::Ready(summary) => Some(Effect::Reached(Reached {
+            summary,
+            notice: None,
+        })),
+        Readiness::Waiting(_) | Readiness::Failed(_) => None,
     }
 }

@@ -2,7 +2,9 @@
 
 mod addresses;
 mod backups;
+mod chains;
 mod confinement;
+mod containers;
 mod data_from;
 mod data_world;
 mod events;
