@@ -148,6 +148,7 @@ pub async fn restart(
     no_deps: bool,
     timeout: Option<u32>,
 ) -> Result<()> {
+    let mut sent = None;
     let prepare = async || {
         let project = target.read(&cluster.client).await?;
         let names = if no_deps {
@@ -172,12 +173,17 @@ pub async fn restart(
             }
             specs.push(spec);
         }
+        sent = fresh.prepared;
         Ok(Submission {
             resources: fresh.resources,
             ..redeployment(project, target, Verb::Restart, specs).with_stop_timeout(timeout)
         })
     };
-    plans::run(&cluster.client, prepare).await
+    plans::run(&cluster.client, prepare).await?;
+    match sent {
+        Some(prepared) => prepared.check_arrival(cluster).await,
+        None => Ok(()),
+    }
 }
 
 fn mounts_files(spec: &ServiceSpec) -> bool {
@@ -191,14 +197,13 @@ fn mounts_directories(spec: &ServiceSpec) -> bool {
 }
 
 /// [`warn_of_files`] for a command that needs no plan, and only the service with this `key` if it
-/// has one. A node that does not respond must not hold it up.
+/// has one.
 pub async fn warn_of_stale_files(
     cluster: &Cluster,
     flags: &ProjectFlags,
     target: &Target,
     key: Option<&str>,
 ) {
-    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
     if tool::first_file(flags).is_none() {
         return;
     }
@@ -209,10 +214,7 @@ pub async fn warn_of_stale_files(
         Some(key) => Names::from_iter(project.record.name_of(key).cloned()),
         None => target.selection.services(&project.record),
     };
-    let warning = Box::pin(warn_of_files(cluster, flags, target, &project, &names));
-    if tokio::time::timeout(PATIENCE, warning).await.is_err() {
-        output::warn_once("cannot compare the local files with the deployed ones in time");
-    }
+    warn_of_files(cluster, flags, target, &project, &names).await;
 }
 
 /// Says which local changes the services with these `names` lack. They start in any case.
@@ -260,6 +262,7 @@ struct FreshFiles {
     specs: BTreeMap<String, ServiceSpec>,
     /// Their secrets and configs.
     resources: PlanResources,
+    prepared: Option<Box<Prepared>>,
 }
 
 /// Sends the directories of the services with these keys.
@@ -281,9 +284,13 @@ async fn send_files(
         external_networks: Vec::new(),
         ..prepared.stack.resources()
     };
-    let services = prepared.stack.services.into_iter();
+    let services = std::mem::take(&mut prepared.stack.services).into_iter();
     let specs = services.map(|it| (it.name, it.spec)).collect();
-    Ok(FreshFiles { specs, resources })
+    Ok(FreshFiles {
+        specs,
+        resources,
+        prepared: Some(Box::new(prepared)),
+    })
 }
 
 fn redeployment(

@@ -171,7 +171,7 @@ impl Subject<'_> {
         let has_volume = facts.mounted().is_some() || facts.is_written();
         let is_file = directory.path.is_file();
         let is_unneeded = match self.intent {
-            Intent::Name => is_data,
+            Intent::Name => is_data || (scope == Scope::Nothing && self.source.is_large()),
             Intent::Deploy | Intent::Replace => is_data && has_volume && !is_file,
         };
         if is_unneeded && facts.sync.is_none() {

@@ -13,6 +13,7 @@ use anyhow::{Result, ensure};
 use orch_content::JOURNALS;
 use orch_content::manifest::{Checkout, Manifest, Role, key};
 use orch_content::pack::Tree;
+use orch_content::walk::{self, walk};
 use tempfile::NamedTempFile;
 
 use crate::project::decision::Scope;
@@ -104,6 +105,17 @@ impl<'a> Source<'a> {
             manifest,
             checkout,
             is_empty,
+        })
+    }
+
+    /// Whether reading it would slow down a command that does not need its files.
+    pub fn is_large(&self) -> bool {
+        const BYTES: u64 = 16 << 20;
+        let mut size = 0;
+        walk(&self.directory.path).into_iter().any(|found| {
+            // Each entry costs about as much as a block.
+            size += walk::with_metadata(found).map_or(BYTES, |(file, _)| file.len().max(4096));
+            size >= BYTES
         })
     }
 

@@ -1,7 +1,10 @@
 //! Says where the project's directories live, and how they differ from the local ones.
 
-use anyhow::Result;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
 use orch_api_types::orch::NodeVolume;
+use tokio::time::timeout;
 
 use crate::args::ProjectFlags;
 use crate::commands::compose::data::comparison::Intent;
@@ -13,16 +16,19 @@ use crate::project::Project;
 use crate::project::directory::{Mode, shown};
 use crate::{advice, output};
 
+/// How long a silent node may hold up a command that sends no files.
+const PATIENCE: Duration = Duration::from_secs(5);
+
 impl Files {
-    /// After a deployment: says where the data lives, and fails if a file has not arrived.
-    pub async fn conclude(&self, cluster: &Cluster, project: &Project) -> Result<()> {
+    /// [`Self::describe_data`] after a deployment.
+    pub async fn locate_data(&self, cluster: &Cluster, project: &Project) -> Result<()> {
         let mut outcomes = self.outcomes.values();
         let volumes = match outcomes.any(|it| it.shipment.mode != Mode::ReadOnly) {
             true => deployed::volumes(cluster, project).await?.volumes,
             false => Vec::new(),
         };
         self.describe_data(project, &volumes);
-        self.check_arrival(&cluster.client, project).await
+        Ok(())
     }
 
     /// Says where each directory that may have data lives, and which deployed files stay.
@@ -90,7 +96,8 @@ pub async fn warn_of_unsent(
     services: &[String],
 ) -> Result<()> {
     let mut project = Tool::find(flags)?.load_unchecked(services)?;
-    let deployed = deployed::read(cluster, &project, stored).await?;
+    let reading = timeout(PATIENCE, deployed::read(cluster, &project, stored));
+    let deployed = reading.await.context("a node does not respond")??;
     files::nest(&mut project, &deployed)?;
     let needed = project.directories_of(&project.select(services, false)?);
     let (both, naming) = ((&project, &deployed), (&[][..], Intent::Name));

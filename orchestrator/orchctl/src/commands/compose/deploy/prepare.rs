@@ -353,7 +353,13 @@ impl Prepared {
             ));
         }
         warn(&self.outline);
-        self.files.conclude(cluster, &self.project).await
+        self.files.locate_data(cluster, &self.project).await?;
+        self.check_arrival(cluster).await
+    }
+
+    /// See [`Files::check_arrival`].
+    pub async fn check_arrival(&self, cluster: &Cluster) -> Result<()> {
+        (self.files.check_arrival(&cluster.client, &self.project)).await
     }
 }
 
