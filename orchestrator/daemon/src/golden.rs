@@ -70,6 +70,19 @@ fn is_migrated(place: &str, old: &Value, object: &Value) -> bool {
     if old["labels"]["orchctl.compose.stopped-replicas"].is_str() && old["mode"].is_map() {
         return has_replicas_of_label(old, object);
     }
+    if place.ends_with(r#"/"record"/"Removed""#) {
+        let flags = |all: &Value| all.as_map().map(Vec::len);
+        return object["Data"] == old["Mounts"]
+            && flags(&object["FormerSettings"]) == flags(&old["Flags"]);
+    }
+    if place.ends_with(r#"/"record"/"Settings""#) {
+        return object["Settings"].to_string()
+            == old.to_string().replace("orchctl.compose.flag.", "");
+    }
+    // The leader reads those configs themselves.
+    if place.ends_with(r#"/"KeptConfigs""#) || place.ends_with(r#"/"Unreadable""#) {
+        return true;
+    }
     if place.ends_with(r#"/"takeover""#) {
         return object["takes_over"] == true.into() && object["replaces"]["reason"] == *old;
     }
@@ -171,7 +184,7 @@ fn backup_of_the_sixth_release_has_projects_in_each_state() {
     let branch = record("notes-branch").branch.as_ref().unwrap();
     assert_eq!(branch.copies.len(), 2);
     let removed = record("notes-removed");
-    assert!(removed.services.is_empty() && removed.removed.mounts.len() == 2);
+    assert!(removed.services.is_empty() && removed.data.0.len() == 2);
 
     // Only a command of 0.6.0 brings the dependencies.
     let dependencies = |name, service: &str| record(name).services[service].dependencies.as_ref();

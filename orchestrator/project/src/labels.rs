@@ -1,4 +1,5 @@
-//! The labels and names in which released clients keep a project's state. They never change.
+//! The labels and names of a project's objects. Stored specs and volumes have them, so they never
+//! change.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +25,6 @@ pub const IMAGE_CREATED: &str = "orchctl.compose.image-created";
 pub const EARLIER_IMAGES: &str = "orchctl.compose.earlier-images";
 /// The labels of a service that change with its image.
 pub const OF_IMAGE: [&str; 4] = [IMAGE, IMAGE_ID, IMAGE_CREATED, EARLIER_IMAGES];
-/// Prefix of a service's labels with the remembered flags of `up`.
-pub const FLAG: &str = "orchctl.compose.flag.";
 /// Label of a service with `x-orch: {backup: false}`, whose volumes `compose backup` leaves out.
 pub const NO_BACKUP: &str = "orchctl.compose.no-backup";
 /// Label of a volume that stands for a directory of the project: its relative path.
@@ -34,18 +33,8 @@ pub const DIRECTORY: &str = "orch.compose.directory";
 pub const CONTENT: &str = "orchctl.compose.content";
 /// Label of a volume that stands for an anonymous one: `image` or `file`, whichever declares it.
 pub const ANONYMOUS: &str = "orch.compose.anonymous";
-/// Label of a config that describes a stack's data, and so outlives the stack as that does.
-pub const KEPT: &str = "orchctl.compose.kept";
-/// Label of such a config: the mounts of removed services, as JSON.
-pub const MOUNTS: &str = "orchctl.compose.mounts";
-/// Label of the same config: their flags, as JSON.
-pub const FLAGS: &str = "orchctl.compose.flags";
-/// What follows the project's name in the name of the config with its home node.
-pub const HOME_SUFFIX: &str = "_home";
-/// Label of that config: the node's ID.
-pub const HOME: &str = "orch.compose.node";
-/// Prefix of further labels of that config: an adopted volume's name, with its service as value.
-pub const ADOPTED: &str = "orchctl.compose.adopted.";
+/// Label of such a volume: what sets it apart from the earlier ones of its service.
+pub const GENERATION: &str = "orchctl.compose.generation";
 
 /// The volumes by slot that a mount has taken over from Docker Compose. Its source has the form
 /// `{{if eq .Task.Slot "1"}}NAME{{else}}...{{end}}`, which a deployer's source cannot have.

@@ -1,39 +1,137 @@
-//! Finds the protections that a service's new labels no longer have.
+//! The protections that users add to a service by hand, and that a deployment keeps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_common::labels::{endpoint, http, policy, volumes};
+use serde::{Deserialize, Serialize};
 
 use crate::{Labels, Names};
 
-/// A protection that goes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Loss {
-    /// Its name for people, such as `its backup schedule`.
-    pub what: String,
-    /// The label that would keep it.
+/// An allowlist, a policy, a backup setting, or one middleware of a route.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Protection {
+    /// The key of its label.
     pub label: String,
-    /// That label's value.
-    pub value: String,
+    /// Its item, if that label lists middlewares.
+    pub middleware: Option<String>,
 }
 
-/// The middlewares that a route loses. A route that goes altogether exposes nothing.
-pub fn lost_middlewares(old: &Labels, new: &Labels) -> Vec<Loss> {
-    let (before, mut losses) = (middleware_labels(old), Vec::new());
-    for (route, label) in middleware_labels(new) {
-        let Some(value) = before.get(&route).and_then(|label| old.get(label)) else {
-            continue;
-        };
-        let lost = missing_items(value, new.get(&label));
-        if !lost.is_empty() {
-            losses.push(Loss {
-                what: format!("the middleware {lost} on {route}"),
-                label,
-                value: value.clone(),
-            });
+/// The protections of one service.
+pub type Protections = BTreeSet<Protection>;
+
+/// What a label protects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    /// The service's connections.
+    Policy,
+    /// Its volumes.
+    Data,
+    /// One of its published ports.
+    Port,
+    /// Some of its routes.
+    Route,
+}
+
+impl Subject {
+    /// `None` for a label that protects nothing.
+    pub fn of(label: &str) -> Option<Self> {
+        let option = label.rsplit('.').next().unwrap_or_default();
+        let is_for_proxy =
+            label.starts_with(http::PREFIX) || label.to_lowercase().starts_with("traefik.");
+        if [policy::FROM, policy::TO, policy::MODE].contains(&label) {
+            Some(Self::Policy)
+        } else if label.starts_with(volumes::BACKUP)
+            || [
+                volumes::CONSISTENCY,
+                volumes::RECOVER_MAX_LOSS,
+                volumes::RECOVER_AFTER,
+            ]
+            .contains(&label)
+        {
+            Some(Self::Data)
+        } else if label.starts_with(endpoint::OPTION_PREFIX) {
+            ["allow", "deny", "rate"]
+                .contains(&option)
+                .then_some(Self::Port)
+        } else {
+            (is_for_proxy && option.eq_ignore_ascii_case("middlewares")).then_some(Self::Route)
         }
     }
-    losses
+}
+
+/// The protections among these labels.
+pub fn protections(labels: &Labels) -> Protections {
+    let mut found = Protections::new();
+    for (label, value) in labels {
+        let protection = |middleware: Option<&str>| Protection {
+            label: label.clone(),
+            middleware: middleware.map(str::to_owned),
+        };
+        match Subject::of(label) {
+            Some(Subject::Route) => found.extend(items(value).map(Some).map(protection)),
+            Some(Subject::Policy | Subject::Data | Subject::Port) => {
+                found.extend([protection(None)])
+            }
+            None => {}
+        }
+    }
+    found
+}
+
+/// Gives the `new` labels those of the `added` protections that the `deployed` ones have, and they
+/// lack. Returns the keys that it has changed.
+pub fn keep(added: &Protections, deployed: &Labels, new: &mut Labels) -> Names {
+    let kept = &(added & &protections(deployed)) - &protections(new);
+    let mut keys = Names::from_iter(kept.iter().map(|kept| kept.label.clone()));
+    // By itself, the audit mode would only weaken the rules in the file.
+    if !keys.contains(policy::FROM) && !keys.contains(policy::TO) {
+        keys.remove(policy::MODE);
+    }
+    for key in &keys {
+        let mut value = deployed[key].clone();
+        if Subject::of(key) == Some(Subject::Route) {
+            let is_kept = |item: &&str| {
+                kept.iter()
+                    .any(|it| it.label == *key && it.middleware.as_deref() == Some(item))
+            };
+            let of_file = new.get(key).map_or("", String::as_str);
+            let list = Vec::from_iter(items(&value).filter(is_kept).chain(items(of_file)));
+            // The same middlewares keep their order, so that the spec does not change.
+            if BTreeSet::from_iter(list.iter().copied()) != items(&value).collect() {
+                value = list.join(",");
+            }
+        }
+        new.insert(key.clone(), value);
+    }
+    keys
+}
+
+/// An `added` middleware of the `deployed` labels that one of its routes lacks in the `new` ones,
+/// which may be another service's. A route that goes altogether exposes nothing.
+pub fn bypassed<'a>(
+    added: &'a Protections,
+    deployed: &Labels,
+    new: &Labels,
+) -> Option<&'a Protection> {
+    let (before, after) = (middleware_labels(deployed), middleware_labels(new));
+    let (present, planned) = (protections(deployed), protections(new));
+    added
+        .iter()
+        .filter(|it| present.contains(it))
+        .find(|protection| {
+            let routes = before
+                .iter()
+                .filter(|(_, label)| **label == protection.label);
+            routes
+                .filter_map(|(route, _)| after.get(route))
+                .any(|label| {
+                    !planned.contains(&Protection {
+                        label: label.clone(),
+                        middleware: protection.middleware.clone(),
+                    })
+                })
+        })
 }
 
 /// The routes of a service, as `HOST[/PATH]`.
@@ -65,107 +163,72 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-fn missing_items(old: &str, new: Option<&String>) -> String {
-    let kept = Vec::from_iter(items(new.map_or("", String::as_str)));
-    Vec::from_iter(items(old).filter(|item| !kept.contains(item))).join(", ")
-}
-
-/// The allowlists, policies and backup settings that a service loses.
-pub fn lost_options(old: &Labels, new: &Labels) -> Vec<Loss> {
-    let mut losses = Vec::from_iter(old.iter().filter_map(|(label, value)| {
-        Some(Loss {
-            what: describe_loss(label, value, new.get(label))?,
-            label: label.clone(),
-            value: value.clone(),
-        })
-    }));
-    let audits = |labels: &Labels| {
-        labels
-            .get(policy::MODE)
-            .is_some_and(|mode| mode.trim().eq_ignore_ascii_case("audit"))
-    };
-    let has_rules = old.contains_key(policy::FROM) || old.contains_key(policy::TO);
-    if has_rules && !audits(old) && audits(new) {
-        losses.push(Loss {
-            what: "the enforcement of its network policy".to_owned(),
-            label: policy::MODE.to_owned(),
-            value: "enforce".to_owned(),
-        });
-    }
-    losses
-}
-
-fn describe_loss(label: &str, old: &str, new: Option<&String>) -> Option<String> {
-    let lower = label.to_lowercase();
-    if lower.starts_with("traefik.") && lower.ends_with(".middlewares") {
-        let lost = missing_items(old, new);
-        return (!lost.is_empty()).then(|| format!("the middleware {lost}"));
-    } else if new.is_some() {
-        return None;
-    } else if let Some(rest) = label.strip_prefix(http::PREFIX)
-        && let [_, group, "middlewares"] = Vec::from_iter(rest.split('.'))[..]
-    {
-        // If its paths go too, a shorter route inherits their requests.
-        return Some(format!("the middlewares of its route group {group}"));
-    }
-    let what = match label {
-        policy::FROM => "its network policy for incoming connections",
-        policy::TO => "its network policy for outgoing connections",
-        volumes::BACKUP => "its backup schedule",
-        volumes::VERIFY => "the verification of its backups",
-        volumes::RECOVER_MAX_LOSS => "its automatic recovery",
-        _ => match label
-            .strip_prefix(endpoint::OPTION_PREFIX)?
-            .rsplit('.')
-            .next()?
-        {
-            "allow" => "an allowlist",
-            "deny" => "a denylist",
-            "rate" => "a rate limit",
-            _ => return None,
-        },
-    };
-    Some(what.to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn losses(old: &str, new: &str) -> String {
-        let [old, new] = [old, new].map(|text| {
-            let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
-            Labels::from_iter(pairs.map(|(key, value)| (format!("orch.{key}"), value.to_owned())))
-        });
-        let all = [lost_middlewares(&old, &new), lost_options(&old, &new)].concat();
-        Vec::from_iter(all.into_iter().map(|loss| loss.what)).join("; ")
+    fn labels(text: &str) -> Labels {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        Labels::from_iter(pairs.map(|(key, value)| (format!("orch.{key}"), value.to_owned())))
+    }
+
+    fn added(of_file: &str, by_hand: &str) -> Protections {
+        &protections(&labels(by_hand)) - &protections(&labels(of_file))
     }
 
     #[test]
-    fn middlewares_are_compared_by_route_whatever_its_port() {
-        let old = "http.80.hosts=A.test http.80.middlewares=login,gzip";
-        let moved = "http.81.hosts=a.test/ http.81.middlewares=gzip";
-        assert_eq!(losses(old, moved), "the middleware login on a.test");
-        assert_eq!(losses(old, &format!("{moved},login")), "");
-        assert_eq!(losses(old, ""), "");
-    }
-
-    #[test]
-    fn removed_option_is_a_loss_but_an_edited_one_is_not() {
-        for (label, what) in [
-            ("endpoint.publish.80/tcp.allow", "an allowlist"),
-            ("policy.to", "its network policy for outgoing connections"),
-            ("volumes.backup", "its backup schedule"),
-            (
-                "http.80.admin.middlewares",
-                "the middlewares of its route group admin",
-            ),
-            ("endpoint.drain", ""),
-        ] {
-            assert_eq!(losses(&format!("{label}=1"), ""), what);
-            assert_eq!(losses(&format!("{label}=1"), &format!("{label}=2")), "");
+    fn new_file_keeps_only_what_was_added_by_hand() {
+        let allow = "endpoint.publish.80/tcp.allow";
+        // The earlier file, the labels after a change by hand, the new file, and the result.
+        for [earlier, by_hand, file, expected] in [
+            ["", "ALLOW=1", "", "ALLOW=1"],
+            ["", "ALLOW=1", "ALLOW=2", "ALLOW=2"],
+            ["ALLOW=1", "ALLOW=1", "", ""],
+            ["", "endpoint.drain=1", "", ""],
+            [
+                "",
+                "volumes.backup=1 volumes.backup.to=a",
+                "",
+                "volumes.backup=1 volumes.backup.to=a",
+            ],
+            [
+                "",
+                "policy.to=a policy.mode=audit",
+                "",
+                "policy.to=a policy.mode=audit",
+            ],
+            [
+                "policy.to=a",
+                "policy.to=a policy.mode=audit",
+                "policy.to=a",
+                "policy.to=a",
+            ],
+            ["MW=gzip", "MW=gzip,login", "MW=gzip", "MW=gzip,login"],
+            ["MW=gzip", "MW=gzip,login", "MW=cache", "MW=login,cache"],
+        ]
+        .map(|row| {
+            row.map(|text| {
+                text.replace("ALLOW", allow)
+                    .replace("MW", "http.80.middlewares")
+            })
+        }) {
+            let mut new = labels(&file);
+            keep(&added(&earlier, &by_hand), &labels(&by_hand), &mut new);
+            assert_eq!(new, labels(&expected), "{by_hand} with the file {file}");
         }
-        let audited = losses("policy.to=a", "policy.to=a policy.mode=audit");
-        assert_eq!(audited, "the enforcement of its network policy");
+    }
+
+    #[test]
+    fn middleware_is_bypassed_if_its_route_moves_without_it() {
+        let deployed = "http.80.hosts=A.test http.80.middlewares=login,gzip";
+        let added = added("http.80.middlewares=gzip", deployed);
+        let is_bypassed = |new: &str| bypassed(&added, &labels(deployed), &labels(new)).is_some();
+        assert!(is_bypassed(
+            "http.81.hosts=a.test/ http.81.middlewares=gzip"
+        ));
+        assert!(!is_bypassed(
+            "http.81.hosts=a.test http.81.middlewares=login"
+        ));
+        assert!(!is_bypassed("http.81.hosts=b.test"));
     }
 }

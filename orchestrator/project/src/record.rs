@@ -4,14 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::Names;
 use crate::branch::Branch;
 use crate::graph::{Dependencies, Dependency, Graph};
-use crate::{Labels, Names};
+use crate::images::NextImages;
+use crate::labels::GENERATION;
+use crate::mounts::{DataTable, Mount, generation_after};
+use crate::protection::Protections;
+
+/// What the names of the flags begin with that outlive `down`.
+const LASTING_FLAGS: [&str; 2] = ["backup", "recover"];
+
+/// The remembered flags of `up` for one service, by their names without dashes in front.
+pub type Flags = BTreeMap<String, String>;
 
 /// A project's services, and all that it owns.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Record {
+    /// Tells it from earlier and later projects of the same name. `None` until the leader has
+    /// stored it in today's format.
+    #[serde(rename = "ID")]
+    pub id: Option<String>,
     /// The deployed services.
     pub services: BTreeMap<String, Member>,
     /// The services in the active profiles of its last files, even if they were never created, and
@@ -21,9 +35,14 @@ pub struct Record {
     /// that it was on.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub vacated: BTreeMap<String, Names>,
-    /// The flags of the last `up` that has selected each service, as the labels that stand for
-    /// them. That command may have failed before the service got those.
-    pub settings: BTreeMap<String, Labels>,
+    /// The flags of the last `up` that has selected each service, even if that command has failed.
+    pub settings: BTreeMap<String, Flags>,
+    /// The flags for backups and recovery that removed services had, by their keys.
+    pub former_settings: BTreeMap<String, Flags>,
+    /// What users have added to each service by hand, until a file sets it.
+    pub added_protections: BTreeMap<String, Protections>,
+    /// What each mount of each service has.
+    pub data: DataTable,
     /// The volumes that its services have declared, including those of its directories.
     pub volumes: BTreeMap<String, OwnedVolume>,
     /// The volumes whose import has not ended, each with its job. No other service gets them.
@@ -33,12 +52,12 @@ pub struct Record {
     pub networks: Names,
     /// The secrets that it has created.
     pub secrets: Names,
-    /// The configs that it has created, except those that describe its data.
+    /// The configs that it has created.
     pub configs: Names,
-    /// The configs that describe its data, and stay as long as that does.
-    pub kept_configs: Names,
     /// The images that it has pushed, and those named after it that its services have run.
     pub images: Names,
+    /// What its next `up` deploys in place of today's images.
+    pub next_images: NextImages,
     /// The digests of the stored images and files of all its versions.
     pub artifacts: Names,
     /// Set while it has services or volumes that `--data-from` has made.
@@ -47,10 +66,6 @@ pub struct Record {
     pub host_names: BTreeMap<String, Names>,
     /// The ID of the node for the services that depend on one host.
     pub home: Option<String>,
-    /// What its services had when they were removed.
-    pub removed: Removed,
-    /// Why [`Self::removed`] may be incomplete, and what to do about it.
-    pub unreadable: Option<String>,
 }
 
 /// A deployed service.
@@ -108,47 +123,6 @@ pub enum OwnedVolume {
     External,
 }
 
-/// What removed services had, by their keys. With it, `up` notices a renamed data directory and
-/// keeps the backup flags.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Removed {
-    /// Their mounts, except those of read-only files.
-    pub mounts: BTreeMap<String, Vec<Mount>>,
-    /// The labels of their flags for backups and recovery.
-    pub flags: BTreeMap<String, Labels>,
-}
-
-/// A mount without its driver options, which may have passwords. Its JSON is the Engine API's,
-/// because released clients read it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Mount {
-    /// `volume` for a directory's volume.
-    #[serde(rename = "Type")]
-    pub kind: String,
-    /// The volume's name or template, or the host path.
-    pub source: String,
-    /// The path in the container.
-    pub target: String,
-    /// Whether tasks cannot write to it.
-    pub read_only: bool,
-    /// The options of a volume.
-    pub volume_options: VolumeOptions,
-}
-
-/// The options of a volume mount.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct VolumeOptions {
-    /// Whether the image's files stay out of a new volume.
-    pub no_copy: bool,
-    /// The labels that the volume is created with.
-    pub labels: Labels,
-    /// The part of the volume that is mounted.
-    pub subpath: String,
-}
-
 impl Member {
     /// Whether a command such as `compose run` has created it for one task.
     pub fn is_one_off(&self) -> bool {
@@ -170,14 +144,71 @@ impl Record {
             .any(|member| member.volumes.contains(volume))
     }
 
-    /// Forgets the flags of `removed` services, and with the last one those of the project.
-    pub fn forget_settings(&mut self, removed: &Names) {
-        let is_down = self.services.is_empty() && !removed.is_empty();
-        self.settings
-            .retain(|name, _| !is_down && !removed.contains(name));
-        if is_down {
-            self.declared.clear();
+    /// Ends the members that are being `removed`. Their rows of data and their lasting flags stay.
+    pub fn remove_services(&mut self, removed: &Names) {
+        for name in removed {
+            let member = self.services.remove(name);
+            let mut flags = self.settings.remove(name).unwrap_or_default();
+            self.added_protections.remove(name);
+            if let Some(member) = member.filter(|member| !member.is_one_off()) {
+                self.data.spread_versions(&member.key);
+                flags.retain(|flag, _| is_lasting(flag));
+                // A service without flags is listed too, so that it does not get those of others.
+                self.former_settings.insert(member.key, flags);
+            }
         }
+        if self.services.is_empty() && !removed.is_empty() {
+            self.settings.clear();
+            self.declared.clear();
+            self.next_images = NextImages::default();
+        }
+        let all = self.former_settings.values().chain(self.settings.values());
+        if !all.flat_map(Flags::keys).any(|flag| is_lasting(flag)) {
+            self.former_settings.clear();
+        }
+    }
+
+    /// Forgets volumes that a command has deleted, so that later ones of these names start afresh.
+    pub fn remove_volumes(&mut self, deleted: &Names) {
+        self.volumes.retain(|name, _| !deleted.contains(name));
+        self.imports.retain(|name, _| !deleted.contains(name));
+        self.data.retain(|_, row| {
+            let is_mounted = |name: &String| row.has_volume(name);
+            !deleted.iter().any(is_mounted) || self.volumes.keys().any(is_mounted)
+        });
+        self.end_empty_branch();
+    }
+
+    /// Forgets the rows of removed services that have no data left. `exists` knows the volumes
+    /// that the project does not own.
+    pub fn remove_empty_rows(&mut self, exists: impl Fn(&str) -> bool) {
+        let mut kept = Names::from_iter(self.services.values().map(|member| member.key.clone()));
+        for (key, rows) in &self.data.0 {
+            let has_data = |row: &Mount| {
+                row.writes_to_host()
+                    || exists(&row.source)
+                    || self.volumes.keys().any(|name| row.has_volume(name))
+            };
+            if !kept.contains(key) && rows.iter().any(has_data) {
+                kept.insert(key.clone());
+            }
+        }
+        self.data.retain(|key, _| kept.contains(key));
+    }
+
+    /// What the names of a service's anonymous volumes have, to differ from those that `down` or
+    /// `--renew-anon-volumes` has left. A deployed service keeps its own, unless it `renews` them.
+    pub fn generation(&self, key: &str, renews: bool) -> Option<String> {
+        let rows = self.data.0.get(key).into_iter().flatten();
+        // With `volumes_from`, it also has volumes of other services.
+        let mut own = rows.filter(|row| row.is_anonymous() && row.source.contains("{{"));
+        if !renews && self.name_of(key).is_some() {
+            return own.find_map(|row| row.volume_options.labels.get(GENERATION).cloned());
+        }
+        let owned = OwnedVolume::Anonymous(key.to_owned());
+        let earlier = self.volumes.iter().filter(|(_, kind)| **kind == owned);
+        let earlier = Names::from_iter(earlier.map(|(name, _)| name.clone()));
+        (!earlier.is_empty()).then(|| generation_after(self.id.as_deref(), &earlier))
     }
 
     /// Forgets that the project is a branch once its services and its copied data are gone.
@@ -233,4 +264,8 @@ impl Record {
         }
         graph
     }
+}
+
+fn is_lasting(flag: &str) -> bool {
+    LASTING_FLAGS.iter().any(|start| flag.starts_with(start))
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Names;
 use crate::branch::BranchRequest;
 use crate::graph::{Dependencies, Graph};
+use crate::record::Flags;
 
 /// The input of the [planner](crate::planner).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +116,12 @@ pub struct Deployment {
     /// Volumes whose import is complete, or of which no node has a part any more. That counts only
     /// once the job is gone.
     pub ended_imports: Names,
+    /// The flags to remember for each service.
+    pub settings: BTreeMap<String, Flags>,
+    /// The ID of the project's home node, if it needs one.
+    pub home: Option<String>,
+    /// The volumes and paths that `x-orch.moved` allows in place of other data.
+    pub chosen_data: Names,
     /// `--wait`: whether all services must become healthy or complete.
     pub waits_until_ready: bool,
     /// `--wait-timeout`: the least time that a starting replica gets.
@@ -137,7 +144,7 @@ pub struct Removal {
     pub images: Names,
     /// The volumes, on all nodes.
     pub volumes: Names,
-    /// Whether the configs that describe the data go too, once the volumes are gone.
+    /// Whether the table of data and the lasting flags go too, once the volumes are gone.
     pub forgets_data: bool,
     /// Whether its history, its home node and its earlier images and files go at the end.
     pub forgets_project: bool,

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use crate::graph::{Condition, Dependency, Graph};
-use crate::labels::{MOUNTS, NAMESPACE, is_of_replica, owner_of_anonymous};
+use crate::labels::{NAMESPACE, is_of_replica, owner_of_anonymous};
+use crate::mounts::Mount;
 use crate::plan::{Effect, Plan, StepState};
 use crate::planner::{MAX_SERVICES, plan};
 use crate::readiness::{Failure, Goal, ServiceView, State, TaskView};
-use crate::record::{Member, Mount, Record};
+use crate::record::{Member, Record};
 use crate::request::{Deployment, Operation, Request};
 use crate::selection::Selection;
 use crate::translate::{Objects, ServiceFacts};
@@ -134,38 +135,6 @@ fn request_above_the_limit_is_refused() {
             .unwrap_err()
             .contains("at most 1000 services")
     );
-}
-
-#[test]
-fn unreadable_config_is_neither_taken_for_an_empty_one_nor_overwritten() {
-    let with_mounts = |json: &str| Objects {
-        services: vec![ServiceFacts {
-            name: "a".to_owned(),
-            ..ServiceFacts::default()
-        }],
-        configs: [(
-            "kept".to_owned(),
-            Labels::from([(MOUNTS.to_owned(), json.to_owned())]),
-        )]
-        .into(),
-        ..Objects::default()
-    };
-    let mut record = Record::default();
-    record.take_up(&with_mounts(
-        r#"{"db":[{"Type":"","Source":"shop_data","Target":"/data"}]}"#,
-    ));
-    assert_eq!(record.unreadable, None);
-    let garbled = with_mounts(r#"{"db":["#);
-    record.take_up(&garbled);
-    assert!(
-        record
-            .unreadable
-            .as_ref()
-            .unwrap()
-            .contains("orchctl config rm kept")
-    );
-    assert_eq!(record.removed.mounts["db"][0].source, "shop_data");
-    assert_eq!(record.remember(&garbled, &names("a")), None);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use axum::extract::FromRequestParts;
 use http::request::Parts;
 use orch_core::control::{Actor, Command};
 use orch_core::objects::task::TaskOwner;
-use orch_core::objects::token::{Role, Scope, owner_of_file, stack_of};
+use orch_core::objects::token::{Role, Scope, stack_of};
 use orch_core::objects::{FileKind, Labels, Network, StoredFile, Task};
 use orch_core::store::State;
 use orchd_cluster::rpc::control::{Control, Freshness};
@@ -99,8 +99,7 @@ impl Caller {
             FileKind::Secret => &self.actor().rights.grants.secrets,
             FileKind::Config => &self.actor().rights.grants.configs,
         };
-        self.0.scope.has_stack(owner_of_file(&file.spec.labels))
-            || granted.contains(&file.spec.name)
+        self.0.scope.has_stack(stack_of(&file.spec.labels)) || granted.contains(&file.spec.name)
     }
 
     /// Has the leader authorize and run a command; see [`Control::run`].

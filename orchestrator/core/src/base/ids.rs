@@ -128,6 +128,8 @@ id_types! {
     TokenId,
     /// Identifies the plan of one command for a stack.
     PlanId,
+    /// Tells a Compose project from others that have had its name.
+    ProjectId,
 }
 
 impl NetworkId {

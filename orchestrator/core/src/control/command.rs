@@ -159,12 +159,16 @@ pub fn run(
     stack::data::check_command(tx, &command)?;
     let before = State::clone(tx);
     let resumed = stopped::resumed_by(tx, &command);
+    let is_update = matches!(command, Command::UpdateService { .. });
     let created = run_unrecorded(tx, command, managers)?;
     if let Some(id) = resumed {
         stopped::resume(tx, &id);
     }
     fixed::check_conflicts(&before, tx)?;
     stack::follow_command(tx, &before);
+    if is_update {
+        stack::note_added_protections(tx, &before);
+    }
     Ok(created)
 }
 

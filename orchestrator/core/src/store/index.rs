@@ -11,7 +11,7 @@ use crate::objects::artifact::Digest;
 use crate::objects::net::Protocol;
 use crate::objects::repository::Location;
 use crate::objects::schedule::is_add_on;
-use crate::objects::token::{owner_of_file, stack_of};
+use crate::objects::token::stack_of;
 use crate::objects::{
     Artifact, ClaimKey, FileKind, Network, Operation, Service, SlotId, StoredFile, Task, Volume,
     VolumeClaim,
@@ -309,10 +309,7 @@ impl Index {
             [((file.kind, file.spec.name.clone()), file.id.clone())]
         });
         follow(&mut self.stack_files, (old, new), |file| {
-            Some((
-                owner_of_file(&file.spec.labels)?.to_owned(),
-                file.id.clone(),
-            ))
+            Some((stack_of(&file.spec.labels)?.to_owned(), file.id.clone()))
         });
         follow(&mut self.replaced, (old, new), |file| {
             file.is_replaced.then(|| file.id.clone())

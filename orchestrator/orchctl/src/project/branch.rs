@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_api_types::ServiceSpec;
 use orch_common::labels::sleep::{AFTER, DEPENDS_ON};
 use serde_json::{Value, json};
 
-use super::mounts::Source;
+use super::remembered::StoredFlags;
 use super::{Project, Service, entries, items, stack_key, take, text};
 
 const SLEEP_AFTER: &str = "sleep-after";
@@ -18,7 +17,7 @@ impl Project {
         &mut self,
         sleep_after: Option<&str>,
         ports: Option<&str>,
-        deployed: &BTreeMap<String, ServiceSpec>,
+        deployed: &StoredFlags,
     ) {
         self.remember(SLEEP_AFTER, sleep_after, deployed);
         self.remember(PORTS, ports, deployed);
@@ -26,13 +25,32 @@ impl Project {
             service.set_sleep(&self.name);
             service.set_ports();
         }
-        let is_branch = self.services.values().any(|service| {
+        if self.is_branch() {
+            self.warn_of_shared_networks();
+        }
+    }
+
+    /// Whether it has one of these flags, or sleeps.
+    fn is_branch(&self) -> bool {
+        self.services.values().any(|service| {
             service.remembered(PORTS).is_some()
                 || !service.keys["deploy"]["labels"][AFTER].is_null()
-        });
-        if is_branch {
-            self.warn_of_sharing();
+        })
+    }
+
+    /// The names of the images that a branch builds, and that the other projects of its files would
+    /// have too, each with one of its services.
+    pub fn common_images(&self) -> BTreeMap<&str, &str> {
+        if !self.is_branch() {
+            return BTreeMap::new();
         }
+        let common = self
+            .services
+            .iter()
+            .filter(|(_, service)| service.is_built && !service.image.contains(&self.name));
+        common
+            .map(|(name, service)| (service.image.as_str(), name.as_str()))
+            .collect()
     }
 
     /// The published and the target port of each TCP entry in a service's `ports`. The first is 0
@@ -53,34 +71,14 @@ impl Project {
             .collect()
     }
 
-    fn warn_of_sharing(&mut self) {
-        let shared = |key: &str, name: &str| {
-            (!name.is_empty() && !name.contains(&self.name)).then(|| {
-                format!("{key}: all branches share {name}, because its name lacks the project's")
-            })
-        };
-        for section in ["volumes", "networks"] {
-            for (key, object) in self.sections.get(section).into_iter().flat_map(entries) {
-                let device = object["driver_opts"]["device"]
-                    .as_str()
-                    .filter(|device| device.contains('/'));
-                let name = device.unwrap_or(text(&object["name"]));
-                if (section, name) != ("networks", "host") {
-                    self.warnings
-                        .extend(shared(&format!("{section}.{key}"), name));
-                }
-            }
-        }
-        for service in self.services.values_mut() {
-            if service.is_built {
-                service.warnings.extend(shared("image", &service.image));
-            }
-            for mount in &service.mounts {
-                if matches!(mount.source, Source::Host(_)) && !mount.read_only {
-                    service
-                        .warnings
-                        .extend(shared("volumes", text(&mount.keys["source"])));
-                }
+    fn warn_of_shared_networks(&mut self) {
+        for (key, network) in self.sections.get("networks").into_iter().flat_map(entries) {
+            let name = text(&network["name"]);
+            if !["", "host"].contains(&name) && !name.contains(&self.name) {
+                self.warnings.push(format!(
+                    "networks.{key}: all branches share {name}, because its name lacks the \
+                     project's"
+                ));
             }
         }
     }

@@ -63,7 +63,7 @@ pub use orch_project::labels::{
 };
 pub use placement::{data_apart, data_away_from};
 pub use ports::exposure::Exposure;
-pub use volumes::{GENERATION, OVERLAID};
+pub use volumes::OVERLAID;
 
 use directory::{Directory, Shipment};
 use mounts::Mount;
@@ -133,6 +133,8 @@ pub struct Service {
     /// The services whose namespaces it joins.
     owners: BTreeSet<String>,
     opt_out: protection::OptOut,
+    /// See [`remembered`].
+    flags: orch_project::record::Flags,
     warnings: Vec<String>,
     /// Why it cannot run on a cluster.
     refusals: Vec<String>,

@@ -7,6 +7,8 @@ use anyhow::{Context as _, Result};
 use orch_api_types::Labels;
 use orch_common::labels::volumes::POLICY;
 use orch_content::pack::SINGLE_FILE;
+use orch_project::Names;
+use orch_project::labels::GENERATION;
 use serde_json::{Value, json};
 
 use super::directory::{Mode, Shipment, shown};
@@ -15,9 +17,6 @@ use super::{ANONYMOUS, DIRECTORY, Plan, Project, items, short_digest, text};
 
 /// Label of such a volume: the paths in it that other volumes cover, as a JSON list.
 pub const OVERLAID: &str = "orchctl.compose.overlaid";
-
-/// Label of such a volume: its service's entry in [`Plan::generations`].
-pub const GENERATION: &str = "orchctl.compose.generation";
 
 /// Lets a service's data follow it, unless its file has a policy or it is global.
 pub(super) fn move_by_default(keys: &mut Value) {
@@ -59,6 +58,24 @@ impl Project {
         let suffix = known.and_then(|known| known.private_suffix.as_deref());
         let slug = slug(&former.unwrap_or(directory).to_string_lossy());
         format!("{}_{slug}{}", self.name, suffix.unwrap_or_default())
+    }
+
+    /// The volumes and paths that `x-orch.moved` allows in place of other data.
+    pub fn chosen_data(&self) -> Names {
+        let formers = self
+            .directories
+            .values()
+            .filter_map(|it| it.former.as_deref());
+        let mut chosen = Names::from_iter(formers.map(shown));
+        for (path, former) in &self.unmounted_moves {
+            if path == former {
+                let key = path.to_string_lossy();
+                let volume = self.sections.get("volumes").map(|all| &all[&*key]["name"]);
+                chosen.extend(volume.and_then(Value::as_str).map(str::to_owned));
+                chosen.insert(key.into_owned());
+            }
+        }
+        chosen
     }
 
     /// The directories that these services mount.

@@ -40,6 +40,7 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST /orch/stacks/{name}/wake", Deployer, "stack.wake").of(Stack),
     read("GET /orch/stacks/{name}/record", Deployer, "stack.inspect").of(Stack),
     read("GET /orch/stacks/{name}/shared", Deployer, "stack.inspect").of(Stack),
+    change("POST /orch/stacks/{name}/next-images", Deployer, "stack.note-images").of(Stack),
     view("GET /orch/stacks/{name}/history", "stack.history", "Deployment").of(Stack),
     change("POST /orch/stacks/{name}/rollback", Deployer, "stack.rollback").of(Stack),
     read("GET /orch/stacks/{name}/data-source", Deployer, "stack.check").of(Stack),

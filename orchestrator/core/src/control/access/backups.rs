@@ -4,7 +4,7 @@ use super::stack::Deployer;
 use super::verdict::{Verdict, all, needs_edit, needs_grant};
 use crate::objects::mount::Mount;
 use crate::objects::options::volumes::KEEP;
-use crate::objects::token::owner_of_file;
+use crate::objects::token::stack_of;
 use crate::objects::{FileKind, ServiceSpec, Volume};
 use crate::volumes::snapshots::Rules;
 
@@ -13,7 +13,7 @@ impl Deployer<'_> {
     /// must be a secret that no deployer can write or create.
     pub(super) fn check_shared_repository(&self, field: &str, secret: &str) -> Verdict {
         let is_of_stack = match self.state.file_by_name(FileKind::Secret, secret) {
-            Some(file) => owner_of_file(&file.spec.labels).is_some(),
+            Some(file) => stack_of(&file.spec.labels).is_some(),
             None => secret.contains('_'),
         };
         match is_of_stack && !self.grants.secrets.contains(secret) {

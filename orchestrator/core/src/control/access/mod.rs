@@ -251,7 +251,10 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         | Command::ForceSleep(_)
         | Command::Wake(_)
         | Command::Stack(
-            StackCommand::Submit(_) | StackCommand::Backup(_) | StackCommand::Cancel { .. },
+            StackCommand::Submit(_)
+            | StackCommand::Backup(_)
+            | StackCommand::NoteImages { .. }
+            | StackCommand::Cancel { .. },
         )
         | Command::AcceptVolumes { .. }
         | Command::RevertVolumes { .. }

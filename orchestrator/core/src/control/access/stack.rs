@@ -18,7 +18,7 @@ use crate::networking::network::policy::name_in_rules;
 use crate::objects::mount::MountSource;
 use crate::objects::net::is_any;
 use crate::objects::options::volumes::REPOSITORY;
-use crate::objects::token::{Grants, OWNER_LABELS, Rights, STACK, Scope, owner_of_file, stack_of};
+use crate::objects::token::{Grants, OWNER_LABELS, Rights, STACK, Scope, stack_of};
 use crate::objects::{FileKind, ImageRef, Labels, NetworkSpec, Service, ServiceSpec};
 use crate::store::State;
 use crate::volumes::volume_binding::Group;
@@ -160,8 +160,7 @@ impl<'a> Deployer<'a> {
     /// not be able to write it.
     fn check_repository(&self, field: &str, secret: &str) -> Verdict {
         let file = self.state.file_by_name(FileKind::Secret, secret);
-        let is_writable = file
-            .is_none_or(|file| self.scope.has_stack(owner_of_file(&file.spec.labels)))
+        let is_writable = file.is_none_or(|file| self.scope.has_stack(stack_of(&file.spec.labels)))
             && self.in_any_stack(secret, |stack| stack.check_name("", secret));
         if is_writable {
             return Err(own_repository(field));
@@ -285,7 +284,7 @@ impl<'a> Deployer<'a> {
     }
 
     pub(super) fn check_file(&self, name: &str, labels: &Labels) -> Verdict {
-        let stack = self.stack(owner_of_file(labels))?;
+        let stack = self.stack(stack_of(labels))?;
         stack.check_name("Name", name)?;
         stack.check_labels("Labels", labels)?;
         // Nodes run restic as root with the settings in such a secret.

@@ -7,7 +7,7 @@ use orch_project::plan::{Action, Kind, Plan};
 
 use super::branch::{self, Branching};
 use super::resources::{Refusal, replacement};
-use super::{Accepted, Submission, data, imports, steps};
+use super::{Accepted, Submission, data, imports, resolve, steps};
 use crate::base::ids::PlanId;
 use crate::base::time::Timestamp;
 use crate::control::{ControlError, StackPart, check_service, planned_spec_warnings};
@@ -29,7 +29,7 @@ pub struct DryRun {
     pub internal_networks: Names,
     /// The objects that cannot be deployed. The other fields then describe only a part.
     pub refusals: Vec<Refusal>,
-    /// The warnings about its networks.
+    /// The warnings about its networks, and the protections that it keeps.
     notices: Vec<String>,
     /// The state in which its plan begins.
     accepted: State,
@@ -112,6 +112,9 @@ impl Submission {
             mut provided,
             incomplete,
         } = self.accept(&mut tx, PlanId::LOWEST)?;
+        provided
+            .warnings
+            .extend(resolve::apply(&mut tx, self, &mut input)?);
         imports::apply(&mut tx, self)?;
         let branching = branch::apply(&mut tx, &self.stack, &self.request.operation, &mut input)?;
         let accepted = State::clone(&tx);

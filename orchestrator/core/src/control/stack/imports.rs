@@ -8,12 +8,8 @@ use super::record::{current_stack, store};
 use crate::control::ControlError;
 use crate::objects::ServiceSpec;
 use crate::objects::mount::Mount;
-use crate::objects::token::stack_of;
 use crate::store::{State, Tx};
 use crate::tasks::orchestrate::service_view;
-
-/// Label of the config with which orchctl 0.6.0 has marked an incomplete volume: its name.
-const INCOMPLETE: &str = "orchctl.compose.incomplete";
 
 /// Records the imports that a request begins and ends.
 pub(super) fn apply(tx: &mut Tx<'_>, submission: &Submission) -> Result<(), ControlError> {
@@ -70,18 +66,6 @@ fn mounts(spec: &ServiceSpec, volume: &str) -> bool {
 
 /// Fails if a spec mounts an incomplete volume, unless it is the job of that import.
 pub(in crate::control) fn check(state: &State, spec: &ServiceSpec) -> Result<(), ControlError> {
-    let markers = stack_of(&spec.labels).into_iter();
-    for marker in markers.flat_map(|stack| state.stack_files(stack)) {
-        if let Some(volume) = marker.spec.labels.get(INCOMPLETE)
-            && mounts(spec, volume)
-        {
-            return Err(ControlError::FailedPrecondition(format!(
-                "an import into the volume {volume} was killed: remove that volume, unless services \
-                 have used it, and run \"orchctl config rm {}\"",
-                marker.spec.name
-            )));
-        }
-    }
     for stack in state.stacks() {
         for (volume, job) in &stack.record.imports {
             if spec.name != *job && mounts(spec, volume) {

@@ -9,10 +9,11 @@ pub(crate) mod history;
 pub(super) mod imports;
 mod names;
 mod record;
+mod released;
+mod resolve;
 mod resources;
 mod restored;
 mod rollback;
-mod settings;
 mod steps;
 mod teardown;
 
@@ -24,6 +25,7 @@ pub use dry_run::DryRun;
 use orch_project::Names;
 use orch_project::graph::Graph;
 use orch_project::history::Origin;
+use orch_project::images::NextImages;
 use orch_project::labels::is_of_replica;
 use orch_project::plan::{Deleted, Effect, Plan};
 use orch_project::planner;
@@ -32,6 +34,7 @@ use orch_project::request::{Operation, Request, Verb};
 pub use record::current_stack;
 use record::record_changes;
 pub(crate) use record::{changed_stacks, refresh};
+pub(super) use resolve::note_added_protections;
 use resources::Provided;
 pub use resources::{PlannedNetwork, Refusal, Resources};
 pub use rollback::{PreparedRollback, Rollback};
@@ -60,6 +63,13 @@ pub enum StackCommand {
     Backup(Box<ProjectBackup>),
     /// Replaces its data. Returns the id of the plan.
     Restore(Box<ProjectRestore>),
+    /// Notes the images that its next deployment gets.
+    NoteImages {
+        /// The name of its stack.
+        stack: String,
+        /// What `pull` or `build` has found.
+        images: NextImages,
+    },
     /// Cancels the steps of a plan that have not begun.
     Cancel {
         /// The name of its stack.
@@ -116,7 +126,9 @@ impl StackCommand {
             Self::Submit(submission) => &submission.stack,
             Self::Backup(backup) => &backup.stack,
             Self::Restore(restore) => &restore.stack,
-            Self::Cancel { stack, .. } | Self::ReportDeletion { stack, .. } => stack,
+            Self::NoteImages { stack, .. }
+            | Self::Cancel { stack, .. }
+            | Self::ReportDeletion { stack, .. } => stack,
         }
     }
 }
@@ -226,6 +238,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
         StackCommand::Submit(submission) => return Ok(Some(submit(tx, &submission)?.into())),
         StackCommand::Backup(backup) => return Ok(Some(backup.begin(tx)?.into())),
         StackCommand::Restore(restore) => return Ok(Some(restore.begin(tx)?.id.into())),
+        StackCommand::NoteImages { stack, images } => record::note_images(tx, &stack, images),
         StackCommand::Cancel { stack, id } => {
             let mut stored = find_plan(tx, &stack, &id)?;
             stored.plan.cancel_on_request();
@@ -238,15 +251,13 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
                 stack.version += 1;
                 if deleted.errors.is_empty() {
                     let gone = names - &deleted.kept;
-                    stack.record.volumes.retain(|name, _| !gone.contains(name));
-                    stack.record.imports.retain(|name, _| !gone.contains(name));
+                    stack.record.remove_volumes(&gone);
                     // No report will show the end of a volume that was never reported.
                     for name in &gone {
                         if !tx.nodes().any(|node| node.has_volume(name)) {
                             drop_claims(tx, name);
                         }
                     }
-                    stack.record.end_empty_branch();
                     stack.forget_restored_volumes();
                 }
                 tx.put(stack);
@@ -298,7 +309,6 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     if tried.verb != Verb::Run && !tried.steps.iter().all(|step| is_one_off(&step.name)) {
         stack.version += 1;
     }
-    settings::accept(&mut stack.record, &submission.request, &submission.services);
     if tried.verb != Verb::Swarm || tx.stack_by_name(&stack.name).is_some() {
         tx.put(stack);
     }
@@ -315,6 +325,7 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     if tried.is_deployment() {
         history::begin(tx, &stored, submission, &dry_run);
     }
+    resolve::apply(tx, submission, &mut input)?;
     imports::apply(tx, submission)?;
     branch::apply(
         tx,
@@ -360,10 +371,9 @@ fn make_way(tx: &mut Tx<'_>, stack: &str, new: &Plan, files: &Graph) -> Result<(
     Ok(())
 }
 
-/// Takes up a command for single objects, as from `docker service` or orchctl 0.5.0.
+/// Takes up a command for single objects, as from `docker service`.
 pub(super) fn follow_command(tx: &mut Tx<'_>, before: &State) {
     record_changes(tx, before);
-    settings::follow_labels(tx, before);
     let after = State::clone(tx);
     for known in after.unfinished_plans() {
         let mut stored = StackPlan::clone(known);

@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use orch_project::Names;
-use orch_project::labels::{HOME_SUFFIX, ONE_OFF, PROJECT, SERVICE};
-use orch_project::record::{self, Record, VolumeOptions};
+use orch_project::images::NextImages;
+use orch_project::labels::{IMAGE, ONE_OFF, PROJECT, SERVICE};
+use orch_project::mounts::{self, VolumeOptions};
+use orch_project::record::Record;
+use orch_project::released::HOME_SUFFIX;
 use orch_project::translate::{Objects, ServiceFacts};
 
-use super::history;
-use crate::base::ids::FileId;
+use super::{history, released};
+use crate::base::ids::ProjectId;
 use crate::control::networking::confinement::host_names;
 use crate::objects::mount::{Mount, MountSource};
-use crate::objects::token::{owner_of_file, stack_of};
-use crate::objects::{
-    Content, FileKind, FileSpec, Labels, Meta, Service, Stack, StackPlan, StoredFile,
-};
-use crate::store::{State, Tx};
+use crate::objects::token::stack_of;
+use crate::objects::{FileKind, PlanInput, Service, Stack, StackPlan};
+use crate::store::{ObjectKey, State, Tx};
 use crate::tasks::orchestrate::replica_slots;
 
 /// The volumes of further slots are recorded only once their tasks have a node.
@@ -44,7 +45,7 @@ pub(crate) fn changed_stacks(before: &State, state: &State) -> Names {
     }
     for change in state.changed_files(before) {
         for file in change.old.into_iter().chain(change.new) {
-            names.extend(owner_of_file(&file.spec.labels));
+            names.extend(stack_of(&file.spec.labels));
             names.extend(file.spec.name.strip_suffix(HOME_SUFFIX));
         }
     }
@@ -59,15 +60,15 @@ pub(super) fn record_changes(tx: &mut Tx<'_>, before: &State) {
             continue;
         }
         let mut stack = stored_stack(tx, &name);
-        let earlier = objects(before, &name, &stack.record);
-        stack.record.take_up(&earlier);
+        stack.record.take_up(&objects(before, &name, &stack.record));
         let mut removed = Names::from_iter(stack.record.services.keys().cloned());
-        removed.retain(|service| tx.stack_service(&name, service).is_none());
-        if let Some(labels) = stack.record.remember(&earlier, &removed) {
-            write_mounts_config(tx, &earlier, labels);
-        }
+        removed.retain(|service| {
+            // A plan creates a service again if its mode changes.
+            let is_planned = |input: &Arc<PlanInput>| input.services.contains_key(service);
+            tx.stack_service(&name, service).is_none() && !tx.plan_inputs().any(is_planned)
+        });
+        stack.record.remove_services(&removed);
         stack.record.take_up(&objects(tx, &name, &stack.record));
-        stack.record.forget_settings(&removed);
         super::names::vacate(&mut stack.record, before, &name, &removed);
         let specs = |state| {
             State::stack_services(state, &name)
@@ -86,25 +87,57 @@ pub(crate) fn refresh(tx: &mut Tx<'_>, name: &str) {
     }
 }
 
+/// Notes the successors of a project's deployed images.
+pub(super) fn note_images(tx: &mut Tx<'_>, name: &str, found: NextImages) {
+    if !has_record(tx, name) {
+        return;
+    }
+    let mut stack = current_stack(tx, name);
+    stack.record.next_images.merge(found, |reference| {
+        let mut services = tx.stack_services(name);
+        services.any(|service| {
+            service
+                .spec
+                .labels
+                .get(IMAGE)
+                .is_some_and(|it| it == reference)
+        })
+    });
+    store(tx, stack);
+}
+
 /// Whether a stack has a record, or should get one because `compose up` has deployed it.
 fn has_record(state: &State, name: &str) -> bool {
     let mut projects = state
         .stack_services(name)
         .filter_map(|service| service.spec.task.container.labels.get(PROJECT));
-    state.stack_by_name(name).is_some() || projects.any(|project| project == name)
+    state.stack_by_name(name).is_some()
+        || projects.any(|project| project == name)
+        || !released::configs(state, name).is_empty()
 }
 
 fn stored_stack(state: &State, name: &str) -> Stack {
-    match state.stack_by_name(name) {
+    let mut stack = match state.stack_by_name(name) {
         Some(stack) => Stack::clone(stack),
         None => Stack {
             name: name.to_owned(),
             ..Stack::default()
         },
+    };
+    if stack.record.id.is_none() {
+        released::take_up(state, &mut stack);
     }
+    stack
 }
 
 pub(super) fn store(tx: &mut Tx<'_>, mut stack: Stack) {
+    if stack.record.id.is_none() {
+        stack.record.id = Some(ProjectId::from_random(tx.random()).into());
+        for config in released::configs(tx, &stack.name) {
+            stack.record.configs.remove(&config.spec.name);
+            tx.remove(ObjectKey::File(config.id.clone()));
+        }
+    }
     let is_deploying =
         |stored: &Arc<StackPlan>| stored.stack == stack.name && stored.plan.is_deployment();
     if stack.record.services.is_empty() && !tx.unfinished_plans().any(is_deploying) {
@@ -118,34 +151,6 @@ pub(super) fn store(tx: &mut Tx<'_>, mut stack: Stack) {
     }
 }
 
-/// Writes the config that orchctl 0.5.0 reads, unless a user's config has its name.
-fn write_mounts_config(tx: &mut Tx<'_>, objects: &Objects, labels: Labels) {
-    let known = objects
-        .mounts_config()
-        .and_then(|(name, _)| tx.file_by_name(FileKind::Config, name));
-    let name = format!("{}_orchctl-mounts", objects.stack);
-    if let Some(known) = known {
-        let mut config = StoredFile::clone(known);
-        config.spec.labels = labels;
-        tx.put(config);
-    } else if tx.file_by_name(FileKind::Config, &name).is_none() {
-        let id = FileId::from_random(tx.random());
-        let spec = FileSpec {
-            name,
-            labels,
-            data: Content(b"\n".to_vec()),
-            is_template: false,
-        };
-        tx.put(StoredFile {
-            id,
-            meta: Meta::default(),
-            kind: FileKind::Config,
-            spec,
-            is_replaced: false,
-        });
-    }
-}
-
 fn objects(state: &State, stack: &str, record: &Record) -> Objects {
     let files = |kind| {
         state
@@ -153,7 +158,6 @@ fn objects(state: &State, stack: &str, record: &Record) -> Objects {
             .filter(move |file| file.kind == kind)
             .map(|file| &file.spec)
     };
-    let home = state.file_by_name(FileKind::Config, &format!("{stack}{HOME_SUFFIX}"));
     let mut services = Vec::from_iter(
         state
             .stack_services(stack)
@@ -171,11 +175,8 @@ fn objects(state: &State, stack: &str, record: &Record) -> Objects {
             .map(|spec| spec.name.clone())
             .collect(),
         configs: files(FileKind::Config)
-            .map(|spec| (spec.name.clone(), spec.labels.clone()))
+            .map(|spec| spec.name.clone())
             .collect(),
-        home: home
-            .map(|config| config.spec.labels.clone())
-            .unwrap_or_default(),
     }
 }
 
@@ -226,11 +227,11 @@ fn facts(state: &State, service: &Service, record: &Record) -> ServiceFacts {
     }
 }
 
-fn without_driver(mount: &Mount) -> record::Mount {
-    let mut shown = record::Mount {
+pub(super) fn without_driver(mount: &Mount) -> mounts::Mount {
+    let mut shown = mounts::Mount {
         target: mount.target.clone(),
         read_only: mount.read_only,
-        ..record::Mount::default()
+        ..mounts::Mount::default()
     };
     match &mount.source {
         MountSource::Volume {
@@ -247,7 +248,9 @@ fn without_driver(mount: &Mount) -> record::Mount {
                 subpath: subpath.clone().unwrap_or_default(),
             };
         }
-        MountSource::Bind { path, .. } => shown.source.clone_from(path),
+        MountSource::Bind { path, .. } => {
+            (shown.kind, shown.source) = ("bind".to_owned(), path.clone());
+        }
         MountSource::Volume { name: None, .. } | MountSource::Tmpfs { .. } => {}
     }
     shown

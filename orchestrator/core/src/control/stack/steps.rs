@@ -5,10 +5,8 @@ mod lifecycle;
 use std::sync::Arc;
 
 use orch_project::Names;
-use orch_project::labels::HOME_SUFFIX;
 use orch_project::plan::{Action, Effect, Kind, StepState};
 use orch_project::readiness::{Baseline, Failure};
-use orch_project::record::Removed;
 use orch_project::request::Verb;
 
 use super::record::{self, current_stack, record_changes};
@@ -94,16 +92,10 @@ fn record_steps(tx: &mut Tx<'_>, stored: &StackPlan, begun: &[usize]) {
             member.dependencies = Some(dependencies.clone());
             member.is_suspended &= stored.plan.verb == Verb::Run;
         } else if step.action == Action::ForgetData {
+            // Here, because removing the services adds to these.
+            record.data.0.clear();
+            record.former_settings.clear();
             record.imports.clear();
-            // Here, because removing the services writes one of these configs.
-            for name in std::mem::take(&mut record.kept_configs) {
-                if let Some(config) = tx.file_by_name(FileKind::Config, &name).cloned()
-                    && tx.services_with(&config.id).next().is_none()
-                {
-                    tx.remove(ObjectKey::File(config.id.clone()));
-                }
-            }
-            (record.removed, record.unreadable) = (Removed::default(), None);
         } else if step.action == Action::ForgetProject {
             teardown::forget(tx, &mut stack);
         }
@@ -205,8 +197,8 @@ pub(super) fn begin(
             Ok(begun)
         }
         (Action::RemoveVolumes(names), _) => executor.allow_deletion(names),
-        (Action::ForgetData, _) => executor.allow_forgetting(),
-        (Action::ForgetProject, _) => executor.release_home(),
+        (Action::ForgetData, _) => Ok(Begun::with(Effect::Changed, None)),
+        (Action::ForgetProject, _) => executor.allow_forgetting(),
     }
 }
 
@@ -434,29 +426,13 @@ impl Executor<'_, '_> {
         Ok(Begun::default())
     }
 
+    /// [`record_steps`] then forgets the project.
     fn allow_forgetting(&self) -> Result<Begun, ControlError> {
-        for name in current_stack(self.tx, self.stack).record.kept_configs {
-            if let Some(command) = self.removal(Kind::Config, &name) {
-                self.authorize(&command)?;
-            }
-        }
-        Ok(Begun::with(Effect::Changed, None))
-    }
-
-    /// The part of forgetting a project that needs rights. [`record_steps`] does the rest.
-    fn release_home(&mut self) -> Result<Begun, ControlError> {
-        let record = current_stack(self.tx, self.stack).record;
-        if let Some(service) = record.services.keys().next() {
+        if let Some(service) = self.tx.stack_services(self.stack).next() {
             return Err(ControlError::FailedPrecondition(format!(
-                "the project still has the service {service}: run the command again"
+                "the project still has the service {}: run the command again",
+                service.spec.name
             )));
-        }
-        let name = format!("{}{HOME_SUFFIX}", self.stack);
-        if record.home.is_some()
-            && let Some(config) = self.tx.file_by_name(FileKind::Config, &name).cloned()
-            && let Err(reason) = self.run(Command::RemoveFile(config.id.clone()))
-        {
-            return Ok(Begun::with(Effect::Kept(reason.to_string()), None));
         }
         Ok(Begun::with(Effect::Changed, None))
     }

@@ -49,7 +49,7 @@ fn other_records<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = &'
     others.map(|other| &other.record)
 }
 
-/// Removes a project's history and its earlier images and files. Its record goes with its last
+/// Removes a project's history, its home node, and its earlier images and files. Its record goes with its last
 /// plan, unless it lists something that a later command has yet to remove, or to spare.
 pub(super) fn forget(tx: &mut Tx<'_>, stack: &mut Stack) {
     let (name, record) = (stack.name.as_str(), &mut stack.record);
@@ -70,6 +70,9 @@ pub(super) fn forget(tx: &mut Tx<'_>, stack: &mut Stack) {
     record
         .volumes
         .retain(|volume, kind| *kind == OwnedVolume::External || has_project_name(volume, name));
+    record.home = None;
+    // A later project of this name is another one.
+    record.id = None;
     // A deployment that is being prepared must push its images again.
     stack.version += 1;
 }

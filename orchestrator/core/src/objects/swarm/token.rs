@@ -28,16 +28,6 @@ pub fn stack_of(labels: &Labels) -> Option<&str> {
     labels.get(STACK).map(String::as_str)
 }
 
-/// The stack that may change a secret or config. The record that `compose down` leaves has only
-/// the project's label, because it must outlive the stack.
-pub fn owner_of_file(labels: &Labels) -> Option<&str> {
-    let [_, project] = OWNER_LABELS;
-    let of_record = labels
-        .get(project)
-        .filter(|_| labels.contains_key(orch_project::labels::MOUNTS));
-    stack_of(labels).or(of_record.map(String::as_str))
-}
-
 /// The `shop-` of a pattern of stacks such as `shop-*`.
 pub fn pattern_prefix(entry: &str) -> Option<&str> {
     entry

@@ -13,7 +13,6 @@ use orch_project::Names;
 use orch_project::history::Outcome;
 use orch_project::plan::StepState;
 use orch_project::readiness::Failure;
-use orch_project::record::Removed;
 use orch_project::watch::Watch;
 
 use crate::base::ids::{PlanId, ServiceId};
@@ -197,11 +196,13 @@ fn sweep(tx: &mut Tx<'_>) {
         }
         let mut stack = Stack::clone(stored);
         let record = &mut stack.record;
-        record.volumes.retain(|name, _| {
-            stored.record.is_mounted(name)
-                || state.volume(name).is_some()
-                || state.nodes().any(|node| node.has_volume(name))
-        });
+        let exists = |name: &str| {
+            state.volume_by_name(name).is_some() || state.nodes().any(|node| node.has_volume(name))
+        };
+        record
+            .volumes
+            .retain(|name, _| stored.record.is_mounted(name) || exists(name));
+        record.remove_empty_rows(exists);
         record
             .images
             .retain(|name| state.pushed_image(&ImageRef::parse(name)).is_some());
@@ -212,11 +213,9 @@ fn sweep(tx: &mut Tx<'_>) {
         let has_artifacts = !record.images.is_empty()
             || (!record.artifacts.is_empty() && now.since(stored.meta.updated_at) < GRACE_PERIOD);
         let is_empty = record.services.is_empty() && record.volumes.is_empty();
-        if is_empty && record.kept_configs.is_empty() {
-            record.removed = Removed::default();
-        }
-        let is_needed =
-            !is_empty || !record.imports.is_empty() || has_artifacts || record.home.is_some();
+        let has_settings = record.home.is_some() || !record.former_settings.is_empty();
+        let has_data = !record.data.0.is_empty() || !record.imports.is_empty();
+        let is_needed = !is_empty || has_data || has_artifacts || has_settings;
         stack.forget_restored_volumes();
         if !is_needed {
             for entry in state.history(&stack.name) {

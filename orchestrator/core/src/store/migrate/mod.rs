@@ -7,6 +7,7 @@
 
 mod cluster;
 mod fields;
+mod stacks;
 mod stopped;
 mod tasks;
 #[cfg(test)]
@@ -98,6 +99,18 @@ const STEPS: &[Step] = &[
         kind: "Token",
         table: "tokens",
         apply: tokens::name_all_stacks,
+    },
+    Step {
+        before: Level(7),
+        kind: "Stack",
+        table: "stacks",
+        apply: stacks::begin_table_of_data,
+    },
+    Step {
+        before: Level(7),
+        kind: "File",
+        table: "files",
+        apply: stacks::give_mounts_to_stack,
     },
 ];
 

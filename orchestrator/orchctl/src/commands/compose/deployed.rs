@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use jiff::Timestamp;
-use orch_api_types::orch::{NodeVolume, StackVolumes};
-use orch_project::record::OwnedVolume;
+use orch_api_types::orch::StackVolumes;
 use serde_json::json;
 
 use super::data::files::Deployed;
@@ -17,7 +15,7 @@ use crate::client::{self, Client, segment};
 use crate::commands::{image, lookup};
 use crate::model::Service;
 use crate::progress::snapshot::tasks;
-use crate::project::{GENERATION, ONE_OFF, Project, normalized};
+use crate::project::{ONE_OFF, Project, normalized};
 
 pub async fn volumes(cluster: &Cluster, project: &Project) -> Result<StackVolumes> {
     volumes_with(cluster, project, &[]).await
@@ -78,9 +76,7 @@ pub async fn read(
     );
     let mut deployed = Deployed {
         archives: artifacts.map(|artifact| artifact.id).collect(),
-        with_anonymous_volumes: BTreeSet::new(),
-        removed: client::from_value(json!(record.removed.mounts))?,
-        flags: record.removed.flags.clone(),
+        removed: client::from_value(json!(record.data))?,
         services: services
             .map(|(name, service)| (name, service.spec))
             .collect(),
@@ -113,7 +109,6 @@ pub async fn read(
             None => break,
         }
     }
-    deployed.with_anonymous_volumes = owners_of_anonymous(stored, &deployed.volumes);
     Ok(deployed)
 }
 
@@ -145,18 +140,6 @@ async fn mounted(
     Ok(mounted)
 }
 
-/// See [`Deployed::with_anonymous_volumes`].
-fn owners_of_anonymous(stored: &StoredProject, volumes: &[NodeVolume]) -> BTreeSet<String> {
-    let (mut record, mut owners) = (stored.record.clone(), BTreeSet::new());
-    for copy in volumes {
-        record.take_up_volume(&stored.name, &copy.name, &copy.labels);
-        if let Some(OwnedVolume::Anonymous(key)) = record.volumes.get(&copy.name) {
-            owners.insert(key.clone());
-        }
-    }
-    owners
-}
-
 impl Deployed {
     /// A refusal for each external volume that no node has.
     pub fn missing_volumes(&self, project: &Project) -> Vec<String> {
@@ -169,31 +152,5 @@ impl Deployed {
             format!("{key}: external volume \"{name}\" not found on any node")
         };
         missing.map(refusal).collect()
-    }
-
-    /// The generation of each service's anonymous volumes. A deployed service keeps its volumes,
-    /// unless it is to be `renewed`. Another one must not find those that `down` has left.
-    pub fn generations(
-        &self,
-        project: &Project,
-        renewed: &BTreeSet<String>,
-        now: Timestamp,
-    ) -> BTreeMap<String, String> {
-        let generation = |name: &String| {
-            let Some(spec) = self.services.get(name).filter(|_| !renewed.contains(name)) else {
-                let has_predecessor =
-                    renewed.contains(name) || self.with_anonymous_volumes.contains(name);
-                return has_predecessor.then(|| format!("{:x}", now.as_millisecond()));
-            };
-            let mounts = spec.task_template.container_spec.mounts.iter();
-            // With `volumes_from`, it also has volumes of other services.
-            let mut own = mounts.filter(|mount| mount.source.contains("{{.Task.Slot}}"));
-            own.find_map(|mount| mount.volume_options.labels.get(GENERATION).cloned())
-        };
-        project
-            .services
-            .keys()
-            .filter_map(|name| Some((name.clone(), generation(name)?)))
-            .collect()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use orch_api_types::ServiceSpec;
-use orch_api_types::orch::{self, StackVolumes};
+use orch_api_types::orch::{self, NodeVolume, StackVolumes};
 use orch_project::Names;
 use orch_project::labels::NAMESPACE;
 use orch_project::record::Record;
@@ -97,15 +97,20 @@ impl StoredProject {
             .query("copies", "1")
             .json()
             .await?;
-        for copy in &found.volumes {
+        self.take_up(&found.volumes);
+        Ok(found)
+    }
+
+    /// Takes up those of the nodes' volumes that the record lacks.
+    pub fn take_up(&mut self, volumes: &[NodeVolume]) {
+        for copy in volumes {
             self.record
                 .take_up_volume(&self.name, &copy.name, &copy.labels);
         }
-        Ok(found)
     }
 }
 
-async fn read_stack(client: &Client, name: &str) -> Result<orch::Stack> {
+pub async fn read_stack(client: &Client, name: &str) -> Result<orch::Stack> {
     Ok(client
         .get_orch(&format!("/stacks/{}/record", segment(name)))
         .json()

@@ -16,7 +16,6 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::Sleep;
 use orch_common::labels::sleep::AFTER;
-use orch_project::labels::KEPT;
 use serde_json::{Value, json};
 
 use super::service::{TaskQuery, list as list_services, print_tasks};
@@ -171,9 +170,6 @@ async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
         ("network", "/networks"),
     ] {
         for (name, object) in objects(client, path, stack).await? {
-            if noun == "config" && object["Spec"]["Labels"][KEPT].is_string() {
-                continue;
-            }
             let id = object["ID"].as_str().or(object["Id"].as_str());
             let id = id.unwrap_or_default();
             any = true;

@@ -7,12 +7,12 @@ mod coverage;
 
 use std::collections::BTreeMap;
 
-use orch_api_types::{Labels, ServiceSpec};
 use orch_common::labels::volumes::{
     BACKUP, KEEP, POLICY, RECOVER_AFTER, RECOVER_MAX_LOSS, REPOSITORY, VERIFY,
 };
 use orch_stack_file::Node;
 
+use super::remembered::StoredFlags;
 use super::{Project, Service};
 use crate::args::ProtectionFlags;
 
@@ -35,9 +35,6 @@ pub enum Setting {
     /// How long it waits for a node.
     After,
 }
-
-/// By service: the labels that remember its flags.
-pub type FormerFlags = BTreeMap<String, Labels>;
 
 impl Setting {
     const ALL: [Self; 6] = [
@@ -188,18 +185,15 @@ impl Project {
     pub fn set_protection_flags(
         &mut self,
         given: &ProtectionFlags,
-        deployed: &BTreeMap<String, ServiceSpec>,
-        former: &FormerFlags,
+        deployed: &StoredFlags,
+        former: &StoredFlags,
     ) {
         let mut earlier = deployed.clone();
-        for (name, labels) in former
+        for (name, flags) in former
             .iter()
             .filter(|(name, _)| self.services.contains_key(*name))
         {
-            earlier.entry(name.clone()).or_insert_with(|| ServiceSpec {
-                labels: labels.clone(),
-                ..ServiceSpec::default()
-            });
+            earlier.entry(name.clone()).or_insert(flags.clone());
         }
         for setting in Setting::ALL {
             self.remember(setting.flag(), setting.value_in(given), &earlier);

@@ -1,93 +1,67 @@
 //! `--sleep-after` and `--ports`.
 
 use orch_common::labels::sleep::{AFTER, DEPENDS_ON};
-use orch_project::labels::FLAG;
 use orch_project::record::Record;
 
 use super::*;
+use crate::project::remembered::StoredFlags;
 
-type Specs = BTreeMap<String, ServiceSpec>;
+/// The specs by key, and the record after their deployment.
+#[derive(Debug, Default, PartialEq)]
+struct Deployed {
+    specs: BTreeMap<String, ServiceSpec>,
+    record: Record,
+}
 
-fn up(sleep_after: Option<&str>, ports: Option<&str>, deployed: &Specs) -> Specs {
+fn up(sleep_after: Option<&str>, ports: Option<&str>, record: &Record) -> Deployed {
     let port = json!({"target": 80, "published": "8080", "host_ip": "127.0.0.1"});
     let services = json!({
         "web": {"ports": [port], "depends_on": {"my.db": {"condition": "service_started"}}},
         "my.db": {"deploy": {"labels": {AFTER: "1h"}}},
     });
     let mut project = project(&services, &json!({})).unwrap();
-    project.set_branch_flags(sleep_after, ports, deployed);
-    let specs = specs_of(&project).unwrap().into_iter();
-    specs
-        .map(|(name, spec)| (project.name_of(&name).to_owned(), spec))
-        .collect()
+    project.set_branch_flags(sleep_after, ports, &project.stored_flags(record));
+    let mut deployed = Deployed::default();
+    deployed.record.settings = project.settings();
+    for (name, spec) in specs_of(&project).unwrap() {
+        deployed
+            .specs
+            .insert(project.name_of(&name).to_owned(), spec);
+    }
+    deployed
 }
 
 #[test]
-fn flags_stay_until_a_flag_removes_them() {
-    let first = up(Some("20m"), Some("auto"), &Specs::new());
-    assert_eq!(first["my.db"].labels[AFTER], "20m");
-    assert_eq!(first["web"].labels[DEPENDS_ON], "my-db");
-    assert_eq!(first["web"].endpoint_spec.ports[0].published_port, 0);
-    assert_eq!(up(None, None, &first), first);
+fn flags_stay_in_the_record_until_a_flag_removes_them() {
+    let first = up(Some("20m"), Some("auto"), &Record::default());
+    assert_eq!(first.specs["my.db"].labels[AFTER], "20m");
+    assert_eq!(first.specs["web"].labels[DEPENDS_ON], "my-db");
+    assert_eq!(first.specs["web"].endpoint_spec.ports[0].published_port, 0);
+    assert_eq!(up(None, None, &first.record), first);
 
-    let mut without_web = first.clone();
-    without_web.remove("web");
+    let mut without_web = first.record.clone();
+    without_web.settings.remove("p_web").unwrap();
     assert_eq!(up(None, None, &without_web), first);
 
-    let off = up(Some("off"), Some("none"), &first);
-    assert_eq!(off["web"].endpoint_spec.ports, []);
-    let mut labels = off.values().flat_map(|spec| spec.labels.keys());
+    let off = up(Some("off"), Some("none"), &first.record);
+    assert_eq!(off.specs["web"].endpoint_spec.ports, []);
+    let mut labels = off.specs.values().flat_map(|spec| spec.labels.keys());
     assert!(!labels.any(|key| key.starts_with("orch.sleep") || key.starts_with("orch.endpoint")));
     assert_eq!(
-        up(Some("file"), Some("file"), &off),
-        up(None, None, &Specs::new())
+        up(Some("file"), Some("file"), &off.record),
+        up(None, None, &Record::default())
     );
 }
 
 #[test]
-fn stored_flags_reach_the_services_that_a_failed_command_has_not() {
-    let (plain, wanted) = (
-        up(None, None, &Specs::new()),
-        up(Some("20m"), Some("auto"), &Specs::new()),
-    );
-    let project = project(&json!({"web": {}, "my.db": {}}), &json!({})).unwrap();
-    for (deployed, accepted) in [
-        (&plain, &wanted),
-        (&wanted, &plain),
-        (&Specs::new(), &wanted),
-    ] {
-        let mut record = Record::default();
-        for (key, spec) in accepted {
-            let mut flags = spec.labels.clone();
-            flags.retain(|label, _| label.starts_with(FLAG));
-            record.settings.insert(project.cluster_name(key), flags);
-        }
-        let flagged = project.with_stored_flags(deployed, &record);
-        assert_eq!(&up(None, None, &flagged), accepted);
-    }
-}
-
-#[test]
-fn only_branches_are_warned_about_what_they_share() {
-    let mut services = json!({"web": mounts(&["a", "/data", "/etc/ssl:ro"])});
-    services["web"]["build"] = json!({});
-    let shared = |ports| {
+fn only_a_branch_must_not_build_an_image_of_others() {
+    let services = json!({"web": {"build": {}, "image": "site:1"}, "db": {}});
+    for (ports, expected) in [(None, &[][..]), (Some("auto"), &["site:1"])] {
         let mut project = project(&services, &json!({})).unwrap();
-        project.set_branch_flags(None, ports, &Specs::new());
-        let warnings = project.check(&["web".to_owned()].into()).unwrap();
-        Vec::from_iter(
-            warnings
-                .iter()
-                .filter_map(|line| Some(line.split_once(": all branches")?.0.to_owned())),
-        )
-    };
-    assert_eq!(shared(None), [""; 0]);
-    assert_eq!(
-        shared(Some("auto")),
-        [
-            "volumes.bound",
-            "services.web.image",
-            "services.web.volumes"
-        ]
-    );
+        project.set_branch_flags(None, ports, &StoredFlags::new());
+        assert_eq!(
+            Vec::from_iter(project.common_images().into_keys()),
+            expected
+        );
+    }
 }

@@ -4,7 +4,7 @@ use orch_common::labels::volumes::{BACKUP, KEEP, MOUNTS, POLICY, RECOVER_MAX_LOS
 
 use super::*;
 use crate::args::ProtectionFlags;
-use crate::project::protection::FormerFlags;
+use crate::project::remembered::StoredFlags;
 
 fn protected(services: &Value) -> Project {
     let backup = json!({"schedule": "@hourly", "to": "offsite", "keep": "last=9"});
@@ -147,7 +147,7 @@ fn own_labels_win_also_for_a_shared_volume() {
 
 #[test]
 fn flag_overrides_the_file_even_after_down_until_a_flag_removes_it() {
-    let mut former = FormerFlags::new();
+    let mut former = StoredFlags::new();
     for (flag, expected) in [
         (Some("@daily"), Some("@daily")),
         (None, Some("@daily")),
@@ -167,10 +167,7 @@ fn flag_overrides_the_file_even_after_down_until_a_flag_removes_it() {
             spec.labels.contains_key(RECOVER_MAX_LOSS),
             expected.is_some()
         );
-        former.insert(
-            "db".to_owned(),
-            orch_project::translate::lasting_flags(&spec.labels),
-        );
+        former.insert("db".to_owned(), project.settings()["p_db"].clone());
     }
 }
 
@@ -196,7 +193,7 @@ fn misspelled_or_incomplete_settings_are_refused() {
         project.set_protection_flags(
             &ProtectionFlags::default(),
             &BTreeMap::new(),
-            &FormerFlags::new(),
+            &StoredFlags::new(),
         );
         let error = specs_of(&project).unwrap_err().to_string();
         assert!(error.contains(refusal), "{error}");

@@ -36,7 +36,8 @@ forwarding() {
 
 sleeping() {
     compose up --wait --sleep-after 1h --ports auto
-    says 'all branches share common' env VOLUME=common $COMPOSE -p shop-b up -d --sleep-after 1d --ports auto
+    env VOLUME=common $COMPOSE -p shop-b up -d --sleep-after 1d --ports auto
+    refuses 'would write to common, which project shop-b has too' env VOLUME=common $COMPOSE -p shop-c up -d --ports auto
     port=$($COMPOSE port web 80)
     inside echo sh -c 'echo kept >/data/note'
     orchctl stack sleep shop-a

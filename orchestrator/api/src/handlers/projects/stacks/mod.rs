@@ -18,6 +18,7 @@ use orch_core::base::ids::PlanId;
 use orch_core::control::stack::{StackCommand, current_stack, data, find_plan};
 use orch_core::control::{self, Command, ControlError};
 use orch_core::tasks::orchestrate::step_view;
+use orch_project::images::NextImages;
 use orch_project::plan::StepState;
 use orch_project::readiness::{Readiness, judge};
 use orch_project::teardown::Shared;
@@ -35,6 +36,7 @@ pub fn routes() -> Router<Api> {
     Router::new()
         .route("/orch/stacks/{name}/record", get(inspect))
         .route("/orch/stacks/{name}/shared", get(shared))
+        .route("/orch/stacks/{name}/next-images", post(note_images))
         .route("/orch/stacks/{name}/history", get(history::list))
         .route("/orch/stacks/{name}/rollback", post(history::rollback))
         .route(
@@ -72,6 +74,19 @@ async fn shared(State(api): State<Api>, Path(name): Path) -> Result<Json<Shared>
     let state = api.manager()?.state();
     let stack = current_stack(&state, &name);
     Ok(Json(control::stack::shared(&state, &stack)))
+}
+
+async fn note_images(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(stack): Path,
+    JsonBody(body): JsonBody,
+) -> Result<(), ApiError> {
+    let invalid = |error| ApiError::bad_request(format!("invalid images: {error}"));
+    let images: NextImages = serde_json::from_value(body).map_err(invalid)?;
+    let note = StackCommand::NoteImages { stack, images };
+    caller.run(&api.manager()?, Command::Stack(note)).await?;
+    Ok(())
 }
 
 /// Responds with 409 if the request is stale.

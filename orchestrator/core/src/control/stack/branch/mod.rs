@@ -10,6 +10,8 @@ use orch_project::branch::{Branch, BranchRequest, DataSource, Egress};
 use orch_project::labels::ONE_OFF;
 use orch_project::request::{Operation, Removal};
 
+pub(super) use volumes::places;
+
 use super::record::current_stack;
 use crate::control::networking::confinement::{close_egress, drop_routes};
 use crate::control::{Actor, ControlError};

@@ -324,13 +324,7 @@ impl Surveyor<'_> {
             .state
             .stack_services(stack)
             .flat_map(|service| &service.spec.task.container.mounts);
-        let removed = self
-            .record
-            .removed
-            .mounts
-            .values()
-            .flatten()
-            .map(|mount| &mount.source);
+        let removed = self.record.data.rows().map(|row| &row.source);
         let taken = Vec::from_iter(
             running
                 .flat_map(places)
@@ -358,7 +352,7 @@ impl Surveyor<'_> {
 }
 
 /// The host path, volume and device that a mount leads to.
-fn places(mount: &Mount) -> Vec<&String> {
+pub(in crate::control::stack) fn places(mount: &Mount) -> Vec<&String> {
     match &mount.source {
         MountSource::Bind { path, .. } => vec![path],
         MountSource::Volume { name, options, .. } => {

@@ -24,7 +24,6 @@ mod world;
 
 use orch_project::Names;
 use orch_project::graph::Graph;
-use orch_project::labels::FLAGS;
 use orch_project::plan::{Effect, Interruption};
 use orch_project::record::OwnedVolume;
 use orch_project::request::{Deployment, Operation, Removal, Verb};
@@ -237,10 +236,7 @@ fn upgrade_builds_the_record_without_changing_a_service() {
 #[test]
 fn record_outlives_any_removal_of_the_services_while_a_node_has_their_data() {
     let mut world = World::new();
-    let spec = with_labels(
-        world.spec("db", 1),
-        &[("orchctl.compose.flag.backup", "@daily")],
-    );
+    let spec = world.spec("db", 1);
     finish(&mut world, |world| {
         world.deployment(Deployment::default(), vec![spec.clone()], Graph::default())
     });
@@ -249,14 +245,6 @@ fn record_outlives_any_removal_of_the_services_while_a_node_has_their_data() {
             world.service("db").unwrap().id.clone(),
         ))
         .unwrap();
-    let config = world
-        .bench
-        .state
-        .file_by_name(FileKind::Config, "shop_orchctl-mounts");
-    assert_eq!(
-        config.unwrap().spec.labels[FLAGS],
-        r#"{"db":{"orchctl.compose.flag.backup":"@daily"}}"#
-    );
     for on_disk in [names(&["db.b"]), Names::new()] {
         let mut node = world.bench.state.nodes().next().unwrap().as_ref().clone();
         node.description

@@ -1,6 +1,6 @@
 //! Branches that come and go.
 
-use orch_project::labels::{HOME, NAMESPACE, PROJECT};
+use orch_project::labels::{NAMESPACE, PROJECT};
 use orch_project::plan::Deleted;
 use orch_project::teardown::Teardown;
 
@@ -146,7 +146,7 @@ fn hundred_branches_leave_no_stored_object() {
         world.add_file(
             FileKind::Config,
             format!("{stack}_home"),
-            labels(HOME, "node"),
+            labels("orch.compose.node", "node"),
         );
         for tag in ["a", "a", "b"] {
             let image = world.push_image(Some(stack), &format!("web:{number}{tag}"));

@@ -21,7 +21,6 @@ use crate::commands::{fail_with, image};
 use crate::project::decision::Facts;
 use crate::project::directory::{Mode, Shipment, shown};
 use crate::project::one_off::Usage;
-use crate::project::protection::FormerFlags;
 use crate::project::{FormerMounts, Local, Project, Surroundings, normalized};
 use crate::{advice, input, output};
 
@@ -32,12 +31,8 @@ pub struct Deployed {
     pub services: BTreeMap<String, ServiceSpec>,
     /// The names of the volumes that running tasks of replicated services mount, with their nodes.
     pub mounted: BTreeSet<(String, String)>,
-    /// What its services mounted before `down`.
+    /// The record's table of data, which also has the services from before `down`.
     pub removed: FormerMounts,
-    /// Their flags for backups and recovery at that time.
-    pub flags: FormerFlags,
-    /// The services of which some node has an anonymous volume.
-    pub with_anonymous_volumes: BTreeSet<String>,
     /// The archives that some node has.
     pub archives: BTreeSet<Digest>,
     /// Its volumes on all nodes.

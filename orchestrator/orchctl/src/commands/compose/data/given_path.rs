@@ -12,7 +12,6 @@ use super::files::Deployed;
 use crate::args::{ComposeUp, ProjectFlags};
 use crate::client::Host;
 use crate::commands::compose::Cluster;
-use crate::commands::compose::deploy::host::Home;
 use crate::commands::compose::deploy::prepare::{Prepared, Purpose};
 use crate::model::{Info, Node};
 use crate::output;
@@ -39,7 +38,7 @@ impl GivenPaths {
         stack: &Stack,
         plan: &Plan,
         deployed: &Deployed,
-        home: Option<&Home>,
+        home: Option<&Node>,
     ) -> Option<Self> {
         let bound = project.bound_to_host(plan);
         stack.services.iter().find_map(|service| {
@@ -48,7 +47,7 @@ impl GivenPaths {
             if paths.is_empty() {
                 return None;
             }
-            let node = bound.get(&key).and(home).map(|home| home.node.clone());
+            let node = bound.get(&key).and(home).cloned();
             let distant_data = node.as_ref().and_then(|node| {
                 let (hostname, others) = (&node.description.hostname, deployed.services.values());
                 data_away_from(hostname, &service.spec, others, &deployed.volumes).cloned()

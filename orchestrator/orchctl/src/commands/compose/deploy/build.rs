@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use orch_project::images::{NextImages, PulledImage};
 
 use crate::advice;
 use crate::args::{ComposeBuild, ComposePull, ComposePush, ProjectFlags};
 use crate::commands::compose::Cluster;
-use crate::commands::compose::images::{self, Build, Images, Pulled, Wishes};
+use crate::commands::compose::images::{self, Build, Images, Wishes};
 use crate::commands::compose::tool::Tool;
 use crate::commands::{fail_with, image, warn};
 use crate::output;
@@ -33,11 +34,9 @@ pub async fn build(cluster: &Cluster, flags: &ProjectFlags, args: &ComposeBuild)
         .provide((&tool, &project), &selected, &BTreeMap::new())
         .await?;
     let running = cluster.services(&project.name).await?;
-    let mut pulled = Pulled::read(&cluster.client, &project.name).await?;
     images
-        .allow_reverts(&project, &running, &mut pulled)
+        .note_successors(&project, &running, NextImages::default())
         .await?;
-    pulled.save(&cluster.client, &running).await?;
     image::await_copies(&cluster.client, &images.pushed).await
 }
 
@@ -60,10 +59,7 @@ pub async fn pull(cluster: &Cluster, flags: &ProjectFlags, args: &ComposePull) -
     let deployed =
         |name: &String| images::deployed(&running.get(name)?.spec, &project.services[name].image);
     let mut images = Images::new(cluster, &project.name, Wishes::default()).await?;
-    let (mut pulled, mut failures) = (
-        Pulled::read(&cluster.client, &project.name).await?,
-        Vec::new(),
-    );
+    let (mut found, mut failures) = (NextImages::default(), Vec::new());
     for name in project.select(&args.services, args.include_deps)? {
         let service = &project.services[&name];
         if let Some(reason) = reason_to_skip(service, &images, args) {
@@ -75,7 +71,11 @@ pub async fn pull(cluster: &Cluster, flags: &ProjectFlags, args: &ComposePull) -
         } else {
             images.pull(service).await.map(|image| {
                 if let Some(current) = deployed(&name) {
-                    pulled.note(&current, &image);
+                    let pulled = PulledImage {
+                        reference: image.reference,
+                        volumes: image.volumes,
+                    };
+                    found.pulled.insert(current.reference, pulled);
                 }
             })
         };
@@ -91,10 +91,7 @@ pub async fn pull(cluster: &Cluster, flags: &ProjectFlags, args: &ComposePull) -
             failures.push(format!("service {name}: image {image}: {error:#}{remedy}"));
         }
     }
-    images
-        .allow_reverts(&project, &running, &mut pulled)
-        .await?;
-    pulled.save(&cluster.client, &running).await?;
+    images.note_successors(&project, &running, found).await?;
     if args.ignore_pull_failures {
         warn(&std::mem::take(&mut failures));
     }

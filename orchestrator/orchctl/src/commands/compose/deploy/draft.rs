@@ -8,6 +8,7 @@ use orch_project::request::{Deployment, Operation, Verb};
 use crate::args::ResolveImage;
 use crate::commands::compose::plans::Submission;
 use crate::commands::compose::stored::StoredProject;
+use crate::model::Node;
 use crate::project::Project;
 use crate::stack::Stack;
 
@@ -21,6 +22,7 @@ pub struct Draft<'a> {
     /// See [`Deployment::ended_imports`].
     pub ended_imports: &'a Names,
     pub branch: Option<&'a BranchRequest>,
+    pub home: Option<&'a Node>,
     /// For `run`: the name in the cluster of its service. That is checked, and its volumes get their
     /// data, but only its dependencies are deployed.
     pub one_off: Option<&'a str>,
@@ -33,6 +35,9 @@ impl Draft<'_> {
         deployment.orphans.extend(self.orphans.iter().cloned());
         deployment.ended_imports.clone_from(self.ended_imports);
         deployment.branch = self.branch.cloned().map(Box::new);
+        deployment.settings = self.project.settings();
+        deployment.home = self.home.map(|node| node.id.clone());
+        deployment.chosen_data = self.project.chosen_data();
         if let Some(name) = self.one_off {
             deployment.verb = Verb::Run;
             deployment.awaited = graph.0.get(name).cloned().unwrap_or_default();

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use orch_api_types::ServiceSpec;
-use orch_project::labels::{ADOPTED, HOME, HOME_SUFFIX, adopted_volumes};
+use orch_project::labels::adopted_volumes;
+use orch_project::record::Record;
 use serde_json::{Value, json};
 
 use crate::client::{Client, segment};
+use crate::commands::compose::stored::StoredProject;
 use crate::commands::stack::rights::limited_caller;
-use crate::model::{Network, Node};
+use crate::model::{Info, Network, Node};
 use crate::output;
-use crate::project::{ANONYMOUS, ONE_OFF, PROJECT};
+use crate::project::{ONE_OFF, PROJECT};
 
 /// Nodes report their volumes every 10 s.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(25);
@@ -22,11 +23,7 @@ pub type Adopted = BTreeMap<(String, String), BTreeMap<u64, String>>;
 
 /// Fails while the project runs under Compose on the manager. Otherwise returns the anonymous
 /// volumes of its stopped containers, and those that deployed services have taken over.
-pub async fn former_volumes(
-    client: &Client,
-    project: &str,
-    deployed: &BTreeMap<String, ServiceSpec>,
-) -> Result<Adopted> {
+pub async fn former_volumes(client: &Client, project: &str, record: &Record) -> Result<Adopted> {
     let filters = of_project(project);
     let listed = client
         .get("/containers/json")
@@ -55,7 +52,7 @@ pub async fn former_volumes(
          first. Its volumes keep their data",
         running.join(", ")
     );
-    let mut adopted = taken_over(deployed);
+    let mut adopted = taken_over(record);
     for container in containers
         .iter()
         .filter(|container| container["Labels"][ONE_OFF] == "False")
@@ -65,7 +62,7 @@ pub async fn former_volumes(
             .as_array()
             .into_iter()
             .flatten()
-            .filter(|_| !deployed.contains_key(&label("service")));
+            .filter(|_| record.name_of(&label("service")).is_none());
         for mount in mounts.filter(|mount| is_anonymous(&text(&mount["Name"]))) {
             let replicas = adopted
                 .entry((label("service"), text(&mount["Destination"])))
@@ -114,101 +111,42 @@ pub fn is_anonymous(name: &str) -> bool {
 }
 
 /// The volumes that deployed services have taken over.
-fn taken_over(deployed: &BTreeMap<String, ServiceSpec>) -> Adopted {
+fn taken_over(record: &Record) -> Adopted {
     let mut adopted = Adopted::new();
-    for (service, spec) in deployed {
-        let mounts = spec.task_template.container_spec.mounts.iter();
-        for mount in mounts.filter(|mount| mount.volume_options.labels.contains_key(ANONYMOUS)) {
-            adopted.insert(
-                (service.clone(), mount.target.clone()),
-                adopted_volumes(&mount.source),
-            );
+    for (key, rows) in &record.data.0 {
+        for row in rows.iter().filter(|row| row.is_anonymous()) {
+            let replicas = adopted_volumes(&row.source);
+            if !replicas.is_empty() && record.name_of(key).is_some() {
+                adopted.insert((key.clone(), row.target.clone()), replicas);
+            }
         }
     }
-    adopted.retain(|_, replicas| !replicas.is_empty());
     adopted
 }
 
-/// The names of these volumes, each with its service.
-fn owners(adopted: &Adopted) -> impl Iterator<Item = (String, String)> {
-    adopted.iter().flat_map(|((service, _), replicas)| {
-        replicas
-            .values()
-            .map(|name| (name.clone(), service.clone()))
-    })
-}
-
-fn with_adopted(mut config: Value, adopted: &Adopted) -> Value {
-    for (volume, service) in owners(adopted) {
-        config["Spec"]["Labels"][format!("{ADOPTED}{volume}")] = json!(service);
+/// The node for the services of a project that depend on one host: the one that was chosen before.
+/// Otherwise the manager, where the project may have run, unless it takes no tasks and has no
+/// `adopted` volumes.
+pub async fn home(client: &Client, project: &StoredProject, adopted: &Adopted) -> Result<Node> {
+    let mut nodes: Vec<Node> = client.get("/nodes").json().await?;
+    if let Some(id) = &project.record.home {
+        return nodes
+            .into_iter()
+            .find(|node| node.id == *id)
+            .with_context(|| {
+                format!(
+                    "the node with the host paths of project {} has left the cluster: give those \
+                 services the constraint node.hostname==NAME. Name that node if it has joined \
+                 again with its disk, or another one to start without that data",
+                    project.name
+                )
+            });
     }
-    config
-}
-
-/// The node for the services of a project that depend on one host.
-pub struct Home {
-    pub node: Node,
-    /// The config that is still to be created or updated.
-    record: Option<Value>,
-}
-
-impl Home {
-    /// The node that was chosen before. Otherwise the manager, where the project may have run,
-    /// unless it takes no tasks and has no `adopted` volumes.
-    pub async fn choose(client: &Client, project: &str, adopted: &Adopted) -> Result<Self> {
-        let (name, mut nodes) = (
-            format!("{project}{HOME_SUFFIX}"),
-            client.get("/nodes").json::<Vec<Node>>().await?,
-        );
-        match client
-            .get(&format!("/configs/{}", segment(&name)))
-            .json::<Value>()
-            .await
-        {
-            Ok(config) => {
-                let node = nodes
-                    .into_iter()
-                    .find(|node| config["Spec"]["Labels"][HOME] == node.id);
-                let node = node.with_context(|| format!(
-                    "the node with the host paths of project {project} has left the cluster. If it \
-                     has joined again with its disk, give those services the constraint \
-                     node.hostname==NAME. To start on another node without that data, run \
-                     \"orchctl config rm {name}\""
-                ))?;
-                let record =
-                    Some(with_adopted(config.clone(), adopted)).filter(|new| *new != config);
-                return Ok(Self { node, record });
-            }
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-        }
-        let info: Value = client.get("/info").json().await?;
-        nodes.sort_by_key(|node| {
-            let (is_here, is_active) = (
-                info["Swarm"]["NodeID"] == node.id,
-                node.spec.availability == "active" && node.status.state == "ready",
-            );
-            (is_active || (is_here && !adopted.is_empty()), is_here)
-        });
-        let node = nodes.pop().context("the cluster has no nodes")?;
-        let spec = json!({"Name": name, "Labels": {HOME: node.id}, "Data": "Cg=="});
-        Ok(Self {
-            node,
-            record: Some(with_adopted(json!({"Spec": spec}), adopted)),
-        })
-    }
-
-    /// Stores the choice, if it is new.
-    pub async fn remember(&self, client: &Client) -> Result<()> {
-        if let Some(record) = &self.record {
-            let call = match record["ID"].as_str() {
-                Some(id) => client
-                    .post(&format!("/configs/{}/update", segment(id)))
-                    .query("version", &record["Version"]["Index"].to_string()),
-                None => client.post("/configs/create"),
-            };
-            call.body(&record["Spec"])?.done().await?;
-        }
-        Ok(())
-    }
+    let info: Info = client.get("/info").json().await?;
+    nodes.sort_by_key(|node| {
+        let is_here = info.swarm.node_id == node.id;
+        let is_active = node.spec.availability == "active" && node.status.state == "ready";
+        (is_active || (is_here && !adopted.is_empty()), is_here)
+    });
+    nodes.pop().context("the cluster has no nodes")
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::host::Home;
 use crate::commands::compose::data::files::Deployed;
+use crate::model::Node;
 use crate::project::outline::{self, Ties};
 use crate::project::protection::Setting;
 use crate::project::{Plan, Project};
@@ -30,7 +30,7 @@ pub fn changed_outline(
     stack: &Stack,
     plan: &Plan,
     deployed: &Deployed,
-    home: Option<&Home>,
+    home: Option<&Node>,
 ) -> Vec<String> {
     let services = stack
         .services
@@ -46,7 +46,7 @@ pub fn changed_outline(
     if services.iter().all(is_known) {
         return Vec::new();
     }
-    let node = home.map_or("", |home| &home.node.description.hostname);
+    let node = home.map_or("", |home| &home.description.hostname);
     let mut lines = outline::lines(&services, &project.bound_to_host(plan), node);
     if !project.has_setting(Setting::Schedule) {
         lines.extend(outline::unsaved(project, &services));

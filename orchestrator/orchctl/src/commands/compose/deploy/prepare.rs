@@ -9,7 +9,6 @@ use std::sync::LazyLock;
 
 use anyhow::Result;
 use jiff::Timestamp;
-use orch_api_types::ServiceSpec;
 use orch_content::Digest;
 use orch_project::Names;
 use orch_project::branch::BranchRequest;
@@ -17,7 +16,7 @@ use orch_project::branch::BranchRequest;
 use super::check::Problems;
 use super::draft::Draft;
 use super::ending::Ending;
-use super::host::{self, Home};
+use super::host;
 use super::orphans::{Handling, Orphans};
 use super::outline::{changed_outline, empty_volumes};
 use super::{branch, check};
@@ -31,10 +30,11 @@ use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
 use crate::commands::compose::{Cluster, deployed, read_stack, read_valid_part};
 use crate::commands::{fail_with, image, warn};
-use crate::model::Service;
+use crate::model::{Node, Service};
 use crate::output;
 use crate::project::directory::{Mode, shown};
 use crate::project::one_off::GivenDirectory;
+use crate::project::remembered::StoredFlags;
 use crate::project::{Exposure, PinnedImage, Plan, Project, data_apart};
 use crate::stack::Stack;
 
@@ -72,8 +72,8 @@ pub struct Prepared {
     files: Files,
     /// The directories of the selected services.
     directories: BTreeSet<PathBuf>,
-    /// The home node, which [`Self::send`] stores.
-    pub home: Option<Home>,
+    /// The home node, which the leader stores.
+    pub home: Option<Node>,
     /// What the cluster gives it; empty if that has not changed.
     outline: Vec<String>,
     /// The images and files that this command has sent.
@@ -87,7 +87,7 @@ struct Survey<'a> {
     deployed: Deployed,
     files: Files,
     plan: Plan,
-    home: Option<Home>,
+    home: Option<Node>,
     orphans: Vec<String>,
     images: Images<'a>,
     internal_networks: Names,
@@ -107,18 +107,18 @@ impl<'a> Survey<'a> {
     ) -> Result<Self> {
         problems.note(project.check(selected));
         problems.note(Ending::of(project, args));
-        let stored = StoredProject::read(&cluster.client, &project.name).await?;
-        problems.extend(&stored.record.unreadable);
+        let mut stored = StoredProject::read(&cluster.client, &project.name).await?;
         let ended_imports = import::cleaned_up(cluster, project, &stored).await?;
         let mut deployed = deployed::read(cluster, project, &stored).await?;
+        stored.take_up(&deployed.volumes);
         let existing_volumes = deployed.volumes.len();
         let branch =
             branch::prepare(&cluster.client, args, &stored, project, &mut deployed).await?;
-        let flagged = project.with_stored_flags(&deployed.services, &stored.record);
-        project.set_protection_flags(&args.protection, &flagged, &deployed.flags);
+        let flagged = project.stored_flags(&stored.record);
+        project.set_protection_flags(&args.protection, &flagged, &stored.record.former_settings);
         project.keep_permissions(&deployed.services);
         problems.extend(deployed.missing_volumes(project));
-        adapt_to_cluster(cluster, project, args, &flagged).await?;
+        problems.extend(adapt_to_cluster(cluster, project, args, &flagged).await?);
         let orphans = Orphans::find(tool, project, &deployed, orphan_handling(args, purpose))?;
         if problems.note(files::nest(project, &deployed)).is_some() {
             // Neither `restart` nor `run -v` takes a mount away.
@@ -141,11 +141,12 @@ impl<'a> Survey<'a> {
         files.imports.retain(|_| purpose != Purpose::Restart);
         problems.extend(&files.problems);
         let renewed = renewed_services(project, args)?;
-        let adopted = host::former_volumes(&cluster.client, &project.name, &deployed.services);
+        let adopted = host::former_volumes(&cluster.client, &project.name, &stored.record);
         let adopted = problems.note(adopted.await).unwrap_or_default();
         let mut plan = first_plan(project, (&deployed, &files), adopted, &renewed);
+        plan.generations = generations(project, &stored, &renewed);
         let home = problems
-            .note(choose_home(cluster, project, &mut plan).await)
+            .note(choose_home(cluster, project, &stored, &mut plan).await)
             .flatten();
         let stack = read_valid_part(project, &plan, selected, problems);
         let images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
@@ -201,6 +202,7 @@ impl<'a> Survey<'a> {
             branch: self.branch.as_ref(),
             one_off: self.one_off.as_deref(),
             ended_imports: &self.ended_imports,
+            home: self.home.as_ref(),
         };
         if let Some(findings) = problems.note(check::run(&cluster.client, &draft).await) {
             problems.extend(findings.refusals);
@@ -303,6 +305,7 @@ impl Prepared {
             branch: self.branch.as_ref(),
             one_off: self.one_off.as_deref(),
             ended_imports: &self.ended_imports,
+            home: self.home.as_ref(),
         }
     }
 
@@ -331,9 +334,6 @@ impl Prepared {
                 .await?,
         );
         host::remove_former_networks(&cluster.client, &self.project.name).await?;
-        if let Some(home) = &self.home {
-            home.remember(&cluster.client).await?;
-        }
         for directory in &self.files.imports {
             import::run(cluster, (&self.project, &self.stack), directory).await?;
         }
@@ -347,11 +347,6 @@ impl Prepared {
     /// Waits for the copies of what was sent, and says where the data lives.
     pub async fn finish(&self, cluster: &Cluster) -> Result<()> {
         image::await_copies(&cluster.client, &self.pushed).await?;
-        if let Err(error) = images::forget_reverts(cluster, &self.project.name).await {
-            output::warn_once(&format!(
-                "cannot note that a revert was deployed: {error:#}"
-            ));
-        }
         warn(&self.outline);
         self.files.locate_data(cluster, &self.project).await?;
         self.check_arrival(cluster).await
@@ -424,10 +419,22 @@ fn first_plan(
     Plan {
         directories: files.shipments.clone(),
         adopted,
-        generations: deployed.generations(project, renewed, Timestamp::now()),
         images: deployed_images(project, deployed),
-        home: None,
+        ..Plan::default()
     }
+}
+
+/// See [`Plan::generations`].
+fn generations(
+    project: &Project,
+    stored: &StoredProject,
+    renewed: &BTreeSet<String>,
+) -> BTreeMap<String, String> {
+    let generation = |key: &String| {
+        let generation = stored.record.generation(key, renewed.contains(key))?;
+        Some((key.clone(), generation))
+    };
+    project.services.keys().filter_map(generation).collect()
 }
 
 fn orphan_handling(args: &ComposeUp, purpose: Purpose) -> Handling {
@@ -446,13 +453,13 @@ fn renewed_services(project: &Project, args: &ComposeUp) -> Result<BTreeSet<Stri
     project.select(&args.services, false)
 }
 
-/// Chooses ports, and applies the flags of a branch.
+/// Chooses ports, and applies the flags of a branch. Returns the refusals for its images.
 async fn adapt_to_cluster(
     cluster: &Cluster,
     project: &mut Project,
     args: &ComposeUp,
-    flagged: &BTreeMap<String, ServiceSpec>,
-) -> Result<()> {
+    flagged: &StoredFlags,
+) -> Result<Vec<String>> {
     if project.has_port_ranges() {
         let services: Vec<Service> = cluster.client.get("/services").json().await?;
         let specs = services.into_iter().map(|service| service.spec);
@@ -460,7 +467,10 @@ async fn adapt_to_cluster(
     }
     let (sleep_after, ports) = (args.sleep_after.as_deref(), args.ports.as_deref());
     project.set_branch_flags(sleep_after, ports, flagged);
-    Ok(())
+    if args.no_build {
+        return Ok(Vec::new());
+    }
+    images::shared_with_others(&cluster.client, project).await
 }
 
 fn wishes(args: &ComposeUp, purpose: Purpose) -> Wishes<'static> {
@@ -490,12 +500,13 @@ fn deployed_images(project: &Project, deployed: &Deployed) -> BTreeMap<String, P
 async fn choose_home(
     cluster: &Cluster,
     project: &Project,
+    stored: &StoredProject,
     plan: &mut Plan,
-) -> Result<Option<Home>> {
+) -> Result<Option<Node>> {
     if project.bound_to_host(plan).is_empty() {
         return Ok(None);
     }
-    let home = Home::choose(&cluster.client, &project.name, &plan.adopted).await?;
-    plan.home = Some(home.node.id.clone());
+    let home = host::home(&cluster.client, stored, &plan.adopted).await?;
+    plan.home = Some(home.id.clone());
     Ok(Some(home))
 }

@@ -1,26 +1,17 @@
-//! Finds the routes, protections and volumes that a deployment would take away.
+//! Finds the routes that a deployment takes away or passes on, and the ties that it adds.
 
 use std::collections::BTreeMap;
 
-use orch_api_types::Mount;
 use orch_common::labels::address::{IPV4, IPV6};
-use orch_common::labels::policy;
 use orch_common::labels::volumes::{MOUNTS, POLICY};
 use orch_project::Names;
-use orch_project::protection::{self, routes};
+use orch_project::protection::routes;
 
 use super::prepare::Prepared;
-use crate::project::{ANONYMOUS, DIRECTORY};
 
 /// A warning for each of them.
 pub fn warnings(prepared: &Prepared) -> Vec<String> {
-    [
-        lost_routes(prepared),
-        lost_protections(prepared),
-        replaced_volumes(prepared),
-        new_ties(prepared),
-    ]
-    .concat()
+    [lost_routes(prepared), new_ties(prepared)].concat()
 }
 
 /// Names the running services that stay with their data from now on.
@@ -45,42 +36,6 @@ fn new_ties(prepared: &Prepared) -> Vec<String> {
     prepared.stack.services.iter().filter_map(notice).collect()
 }
 
-/// A second Compose file can give a running database the volume of a test.
-fn replaced_volumes(prepared: &Prepared) -> Vec<String> {
-    let is_named = |mount: &&Mount| {
-        let labels = &mount.volume_options.labels;
-        mount.kind == "volume"
-            && !mount.read_only
-            && !mount.source.is_empty()
-            && !labels.contains_key(ANONYMOUS)
-            && !labels.contains_key(DIRECTORY)
-    };
-    let mut warnings = Vec::new();
-    for new in &prepared.stack.services {
-        let Some(old) = prepared.stored.services.get(&new.name) else {
-            continue;
-        };
-        let mounts = &new.spec.task_template.container_spec.mounts;
-        for former in old
-            .spec
-            .task_template
-            .container_spec
-            .mounts
-            .iter()
-            .filter(is_named)
-        {
-            let is_kept = mounts.iter().any(|mount| mount.source == former.source);
-            if !is_kept && mounts.iter().any(|mount| mount.target == former.target) {
-                warnings.push(format!(
-                    "WARNING: {} gets another volume at {}, and its data stays behind in {}",
-                    new.name, former.target, former.source
-                ));
-            }
-        }
-    }
-    warnings
-}
-
 fn lost_routes(prepared: &Prepared) -> Vec<String> {
     let (mut warnings, planned) = (Vec::new(), &prepared.stack.services);
     let kept = Names::from_iter(planned.iter().flat_map(|new| routes(&new.spec.labels)));
@@ -93,35 +48,6 @@ fn lost_routes(prepared: &Prepared) -> Vec<String> {
             lost.iter()
                 .map(|route| format!("WARNING: {name} loses its route {route}")),
         );
-    }
-    warnings
-}
-
-/// The files replace all labels, also those that a user has added by hand.
-fn lost_protections(prepared: &Prepared) -> Vec<String> {
-    let (mut warnings, planned) = (Vec::new(), &prepared.stack.services);
-    for (name, deployed) in &prepared.stored.services {
-        let old = &deployed.spec.labels;
-        // A route can pass to another service, as when that is renamed.
-        let mut losses = Vec::from_iter(
-            planned
-                .iter()
-                .flat_map(|new| protection::lost_middlewares(old, &new.spec.labels)),
-        );
-        if let Some(new) = planned.iter().find(|new| new.name == *name) {
-            losses.extend(protection::lost_options(old, &new.spec.labels));
-        }
-        // The leader gives a branch this policy, and only `--egress open` takes it away.
-        if prepared.branch.is_some() {
-            let confinement = format!("stack:{}", prepared.project.name);
-            losses.retain(|loss| loss.label != policy::TO || loss.value != confinement);
-        }
-        warnings.extend(losses.iter().map(|loss| {
-            format!(
-                "WARNING: {name} loses {}. To keep that, put \"{}: {}\" under deploy.labels",
-                loss.what, loss.label, loss.value
-            )
-        }));
     }
     warnings
 }

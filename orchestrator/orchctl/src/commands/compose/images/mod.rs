@@ -3,8 +3,8 @@
 //! Every image is pinned by a digest, so that all nodes run the same one.
 
 mod building;
-mod pulled;
 mod reverts;
+mod sharing;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,10 @@ use orch_api_types::ServiceSpec;
 use orch_api_types::orch::Artifact;
 use orch_content::Digest;
 use orch_content::image::Platform;
+use orch_project::images::NextImages;
 
 use super::Cluster;
+use super::stored::read_stack;
 use super::tool::Tool;
 use crate::advice;
 use crate::args::Pull;
@@ -24,8 +26,7 @@ use crate::client::{Client, credentials};
 use crate::commands::image::{self, Engine, Image, NodePlatforms};
 use crate::output;
 use crate::project::{PinnedImage, Project, PullPolicy, Service};
-pub use pulled::Pulled;
-pub use reverts::forget_reverts;
+pub use sharing::shared_with_others;
 pub use versions::deployed;
 use versions::{by_digest, is_outdated, pinned, short_id, succeeding};
 
@@ -64,7 +65,7 @@ pub struct Images<'a> {
     provided: BTreeMap<(String, String), PinnedImage>,
     /// The names that this command has built, or pulled instead.
     built: BTreeSet<String>,
-    pulled: Pulled,
+    next: NextImages,
     /// What this command has pushed.
     pub pushed: BTreeSet<Digest>,
 }
@@ -81,7 +82,10 @@ impl<'a> Images<'a> {
             wishes,
             provided: BTreeMap::new(),
             built: BTreeSet::new(),
-            pulled: Pulled::read(&cluster.client, project).await?,
+            next: read_stack(&cluster.client, project)
+                .await?
+                .record
+                .next_images,
             pushed: BTreeSet::new(),
         })
     }
@@ -197,7 +201,7 @@ impl<'a> Images<'a> {
             created: current.created.or_else(pushed_at),
             ..current.clone()
         };
-        let revert = self.pulled.revert_of(current);
+        let revert = self.next.reverts.get(&current.reference);
         is_outdated(local, &deployed) && !revert.is_some_and(|id| local.has_id(id))
     }
 
@@ -327,8 +331,12 @@ impl<'a> Images<'a> {
         let policy = self.policy(service);
         let must_pull = matches!(policy, PullPolicy::Every(interval) if is_due(interval));
         if let Some(current) = current.filter(|_| !must_pull) {
-            if let Some(pulled) = self.pulled.successor(&current) {
-                return Ok(Some(pulled));
+            if let Some(pulled) = self.next.pulled.get(&current.reference) {
+                return Ok(Some(PinnedImage {
+                    reference: pulled.reference.clone(),
+                    volumes: pulled.volumes.clone(),
+                    ..PinnedImage::default()
+                }));
             }
             let local = found.as_ref().map(|(_, image)| image);
             if !self.is_rebuilt(name, local, &current).await? {

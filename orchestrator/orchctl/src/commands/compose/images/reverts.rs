@@ -2,14 +2,15 @@
 //!
 //! An engine's image that is older than the deployed one is usually left over, and `up` refuses it.
 //! But a revert of the sources gives the same image again, from the build cache. Only the command
-//! that has produced it can tell the two apart, so it stores that in [`Pulled`].
+//! that has produced it can tell the two apart, so it notes that in the project's record.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
+use orch_project::images::NextImages;
 
-use super::{Images, Pulled, deployed};
-use crate::commands::compose::Cluster;
+use super::{Images, deployed};
+use crate::client::segment;
 use crate::model;
 use crate::project::{Project, Service};
 
@@ -27,12 +28,13 @@ impl Images<'_> {
         Ok(())
     }
 
-    /// Notes which of this command's images may replace a newer one of the `running` services.
-    pub async fn allow_reverts(
+    /// Stores the images that this command has `found`, and which of those that it has built may
+    /// replace a newer one of the `running` services.
+    pub async fn note_successors(
         &self,
         project: &Project,
         running: &BTreeMap<String, model::Service>,
-        pulled: &mut Pulled,
+        mut found: NextImages,
     ) -> Result<()> {
         for (name, service) in &project.services {
             let current = running
@@ -43,19 +45,13 @@ impl Images<'_> {
                 && let Some(local) = self.local(service).await?
                 && self.is_outdated(&local, &current)
             {
-                pulled.allow_revert(&current, local.content_id());
+                found.reverts.insert(current.reference, local.content_id());
             }
+        }
+        if found != NextImages::default() {
+            let path = format!("/stacks/{}/next-images", segment(&project.name));
+            self.client.post_orch(&path).body(&found)?.done().await?;
         }
         Ok(())
     }
-}
-
-/// Forgets the reverts that were deployed. They must not count when the newer image returns.
-pub async fn forget_reverts(cluster: &Cluster, project: &str) -> Result<()> {
-    let pulled = Pulled::read(&cluster.client, project).await?;
-    if pulled.has_reverts() {
-        let running = cluster.services(project).await?;
-        pulled.save(&cluster.client, &running).await?;
-    }
-    Ok(())
 }

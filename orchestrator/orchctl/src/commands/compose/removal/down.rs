@@ -87,10 +87,10 @@ async fn down_all(
     let name = Target::project_name(flags)?;
     let (project, listed) = find_all(client, flags, &name).await?;
     let built = BuiltImages::find(client, &name, &listed.removal.images).await?;
-    let mut lines = teardown::lines(&project, &listed);
+    let mut lines = teardown::lines(&listed);
     lines.extend(built.lines());
     teardown::mention_kept(&listed);
-    if lines.is_empty() && project.version == 0 {
+    if lines.is_empty() && project.record.id.is_none() {
         output::diagnostic(&format!("Nothing found in stack: {name}"));
         return Ok(());
     }
@@ -112,7 +112,7 @@ async fn down_all(
         let (project, current) = find_all(client, flags, &name).await?;
         ensure!(
             args.yes
-                || teardown::lines(&project, &current)
+                || teardown::lines(&current)
                     .iter()
                     .all(|line| lines.contains(line)),
             "nothing was removed, because project {name} has changed: run the command again"

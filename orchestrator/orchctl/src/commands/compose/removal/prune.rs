@@ -97,7 +97,7 @@ async fn list(client: &Client, sleep: &Sleep, args: &StackPrune) -> Result<Optio
     ] {
         names.retain(|object| object.starts_with(&full_name(name, "")));
     }
-    output::line(&teardown::lines(&project, &teardown).join("\n"))?;
+    output::line(&teardown::lines(&teardown).join("\n"))?;
     teardown::mention_kept(&teardown);
     Ok(Some(teardown.removal))
 }

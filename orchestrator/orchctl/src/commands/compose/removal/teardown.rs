@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use orch_api_types::orch::StackVolumes;
 use orch_project::Names;
-use orch_project::labels::{HOME_SUFFIX, PROJECT, is_of_replica};
+use orch_project::labels::{PROJECT, is_of_replica};
 use orch_project::teardown::{KeepReason, Teardown};
 use serde::Deserialize;
 use serde_json::json;
@@ -51,20 +51,14 @@ pub fn image_of(service: &Service) -> &str {
 }
 
 /// An indented line for each object that goes.
-pub fn lines(project: &StoredProject, teardown: &Teardown) -> Vec<String> {
-    let (removal, mut configs) = (&teardown.removal, teardown.removal.configs.clone());
-    if removal.forgets_data {
-        configs.extend(project.record.kept_configs.iter().cloned());
-    }
-    if removal.forgets_project && project.record.home.is_some() {
-        configs.insert(format!("{}{HOME_SUFFIX}", project.name));
-    }
+pub fn lines(teardown: &Teardown) -> Vec<String> {
+    let removal = &teardown.removal;
     let mut lines = Vec::new();
     for (noun, names) in [
         ("service", &removal.services),
         ("network", &removal.networks),
         ("secret", &removal.secrets),
-        ("config", &configs),
+        ("config", &removal.configs),
         ("volume", &removal.volumes),
         ("image", &removal.images),
     ] {
