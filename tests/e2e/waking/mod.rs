@@ -1,6 +1,7 @@
 //! Stacks fall asleep without their clients noticing, and wake for the first packet.
 
 mod first_connection;
+mod lasting;
 pub mod room;
 mod shared_network;
 

@@ -16,6 +16,7 @@ inside app killall sleep || true
 starts app 4
 inside app cat /run/secrets/password
 inside app sh -c 'ping -c 1 -W 5 owner >/dev/null && ping -c 1 -W 5 $(hostname) >/dev/null && echo connected'
+inside app sh -c 'own=$(ping -c 1 app | head -n 1 | tr -dc 0-9.: | cut -d: -f1); ip address | grep -c " $own/"'
 await "run 4" plain_logs app | sort | uniq -d
 compose up -d --force-recreate app
 starts app 1
