@@ -11,6 +11,7 @@ mod events;
 mod history;
 mod imports;
 mod migration;
+mod model;
 mod names;
 mod one_offs;
 mod overlaps;
