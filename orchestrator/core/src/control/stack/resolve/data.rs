@@ -176,12 +176,14 @@ impl Wanted<'_> {
         let (other, place) = others.find_map(|other| {
             let specs = || self.state.stack_services(&other.name).map(|it| &it.spec);
             let place = wanted.iter().find(|place| {
-                let mut mounts = specs().flat_map(|spec| &spec.task.container.mounts);
+                let mounts = specs().flat_map(|spec| &spec.task.container.mounts);
+                let mut written = mounts.filter(|mount| !mount.read_only);
+                let mut rows = other.record.data.rows().filter(|row| !row.read_only);
                 matches!(
                     other.record.volumes.get(**place),
                     Some(OwnedVolume::Named(_))
-                ) || other.record.data.rows().any(|row| row.source == ***place)
-                    || mounts.any(|mount| places(mount).contains(*place))
+                ) || rows.any(|row| row.source == ***place)
+                    || written.any(|mount| places(mount).contains(*place))
             })?;
             (is_own_branch || is_branch(&other.record, specs())).then_some((other, place))
         })?;
