@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_project::Names;
 use orch_project::plan::{Action, Kind, Plan};
+use orch_project::request::Verb;
 
 use super::branch::{self, Branching};
 use super::resources::{Refusal, replacement};
-use super::{Accepted, Submission, data, imports, resolve, steps};
+use super::{Accepted, Submission, capacity, data, imports, resolve, steps};
 use crate::base::ids::PlanId;
 use crate::base::time::Timestamp;
 use crate::control::{ControlError, StackPart, check_service, planned_spec_warnings};
@@ -124,6 +125,12 @@ impl Submission {
                 let refusal = try_step(&mut tx, &mut stored, &input, index)?;
                 provided.refusals.extend(refusal);
             }
+        }
+        // Swarm leaves the tasks pending.
+        if stored.plan.verb != Verb::Swarm {
+            provided
+                .refusals
+                .extend(capacity::refusals(state, &tx, &input));
         }
         if provided.refusals.is_empty() {
             fixed::check_conflicts(state, &tx)?;

@@ -1,6 +1,7 @@
 //! Accepts and cancels the plans of Compose projects. See docs/design/stacks.md.
 
 mod branch;
+mod capacity;
 mod changes;
 pub mod data;
 mod dry_run;
