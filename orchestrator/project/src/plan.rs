@@ -149,6 +149,8 @@ pub enum Effect {
     Changed,
     /// It has updated its service, which gets new tasks.
     Restarted,
+    /// It has started its service, or run it again, with the spec that it had.
+    Started,
     /// It has kept its object, for this reason.
     Kept(String),
     /// Its service has reached the goal.

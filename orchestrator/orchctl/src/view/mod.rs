@@ -41,6 +41,7 @@ pub use node::{NODES, node_rows};
 pub use node_pretty::node_pretty;
 pub use notify::{RECEIVERS, receiver_rows};
 pub use plan::{planned_changes, problems, reasons, stack_reasons};
+pub use ports::published_line;
 pub use processes::processes;
 pub use project::{PROJECTS, REPLICAS, Replica, replica_name, task_error};
 pub use project_data::{

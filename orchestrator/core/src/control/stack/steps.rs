@@ -297,21 +297,28 @@ impl Executor<'_, '_> {
         spec.task.force_update = force_update(&service, &spec, is_forced);
         let mut effect = Effect::Unchanged;
         // An update without a change would replace the spec that a rollback returns to.
-        if service.runs_once() || !is_unchanged(self.tx, &service, &spec) {
+        let is_same = is_unchanged(self.tx, &service, &spec);
+        if service.runs_once() || !is_same {
             self.run(update(&service, spec, credentials))?;
             let updated = self.tx.service(&service.id);
             let keeps_tasks =
                 updated.is_some_and(|new| new.spec.task.is_equivalent(&service.spec.task));
-            effect = if keeps_tasks {
-                Effect::Changed
-            } else {
+            effect = if !keeps_tasks {
                 Effect::Restarted
+            } else if !is_same {
+                Effect::Changed
+            } else if service.runs.is_some() {
+                Effect::Unchanged
+            } else {
+                Effect::Started
             };
         }
         if !service.is_stopped || !matches!(self.verb, Verb::Create | Verb::Rollback) {
+            let tasks = self.tx.tasks_of(Some(&service.id)).count();
             self.run(Command::StartService(service.id.clone()))?;
-            if service.is_stopped && effect == Effect::Unchanged {
-                effect = Effect::Changed;
+            let has_new_tasks = self.tx.tasks_of(Some(&service.id)).count() > tasks;
+            if (service.is_stopped || has_new_tasks) && effect == Effect::Unchanged {
+                effect = Effect::Started;
             }
         }
         Ok(Begun::with(effect, Some(baseline)))

@@ -33,6 +33,15 @@ pub fn service_ports(service: &Service) -> String {
     shown.join(", ")
 }
 
+/// What `compose up` says about a service's ports. Those that a node chooses are left out.
+pub fn published_line(service: &Service) -> Option<String> {
+    let mut on_hosts = service.endpoint.ports.clone();
+    on_hosts.retain(|port| !is_ingress(port) && port.published_port != 0);
+    let mut parts = vec![service_ports(service), task_ports(&on_hosts)];
+    parts.retain(|part| !part.is_empty());
+    (!parts.is_empty()).then(|| format!("{} publishes {}", service.spec.name, parts.join(", ")))
+}
+
 fn is_ingress(port: &Port) -> bool {
     matches!(port.publish_mode.as_str(), "ingress" | "")
 }
@@ -102,6 +111,21 @@ fn range(first: u32, last: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn up_names_the_ports_of_the_mesh_and_of_the_hosts() {
+        let mut service: Service = serde_json::from_str(
+            r#"{"Spec": {"Name": "shop_web"}, "Endpoint": {"Ports": [
+                {"TargetPort": 80, "PublishedPort": 8000},
+                {"TargetPort": 53, "PublishedPort": 53, "PublishMode": "host"},
+                {"TargetPort": 54, "PublishMode": "host"}]}}"#,
+        )
+        .unwrap();
+        let line = published_line(&service).unwrap();
+        assert_eq!(line, "shop_web publishes *:8000->80/tcp, *:53->53/tcp");
+        service.endpoint.ports.clear();
+        assert_eq!(published_line(&service), None);
+    }
 
     fn port(published_port: u32, target_port: u32, protocol: &str, mode: &str) -> Port {
         Port {

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod backups;
+mod capacity;
 mod chains;
 mod confinement;
 mod containers;
@@ -15,6 +16,7 @@ mod model;
 mod names;
 mod one_offs;
 mod overlaps;
+mod reports;
 mod resources;
 mod restores;
 mod sequences;

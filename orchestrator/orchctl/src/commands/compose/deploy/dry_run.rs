@@ -96,6 +96,8 @@ fn changes(submission: &Submission, preview: &Preview, step: &Step) -> Vec<Strin
         return changes;
     } else if spec.mode.is_job() {
         changes.push("runs it again".to_owned());
+    } else if step.effect == Some(Effect::Started) {
+        changes.push("starts it".to_owned());
     } else if step.effect != Some(Effect::Changed) {
         changes.push("restarts its tasks".to_owned());
     }

@@ -9,6 +9,7 @@ pub(super) mod dry_run;
 pub(super) mod ending;
 pub(super) mod env_files;
 pub(super) mod host;
+mod no_recreate;
 pub(super) mod notices;
 pub(super) mod orphans;
 pub(super) mod outline;

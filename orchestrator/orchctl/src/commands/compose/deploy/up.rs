@@ -8,7 +8,7 @@ use orch_project::request::{Deployment, Verb};
 
 use super::attached::{Attached, Since};
 use super::prepare::{Prepared, Purpose};
-use super::{branch, dry_run, safeguards};
+use super::{branch, dry_run, no_recreate, safeguards};
 use crate::args::{ComposeUp, ProjectFlags};
 use crate::client::{self};
 use crate::commands::compose::data::files::Files;
@@ -18,6 +18,7 @@ use crate::commands::stack::notices::print_notices;
 use crate::commands::stack::sleep_risks::warn_of_risks;
 use crate::commands::{http, ports, warn};
 use crate::spec::schedule;
+use crate::view;
 
 pub async fn run(
     cluster: &Cluster,
@@ -99,14 +100,15 @@ fn request(prepared: &Prepared, args: &ComposeUp) -> Result<Submission> {
         deployment.forced = named(prepared, args)?;
     }
     deployment.successors = safeguards::successors(prepared);
+    let mut submission = prepared.draft().submission(deployment)?;
+    if args.no_recreate {
+        no_recreate::keep_deployed(&mut submission);
+    }
     Ok(Submission {
         wait_timeout: args
             .wait_timeout
             .map(|seconds| Duration::from_secs(seconds.into())),
-        ..prepared
-            .draft()
-            .submission(deployment)?
-            .with_stop_timeout(args.timeout.timeout)
+        ..submission.with_stop_timeout(args.timeout.timeout)
     })
 }
 
@@ -120,24 +122,22 @@ fn named(prepared: &Prepared, args: &ComposeUp) -> Result<Names> {
         .collect())
 }
 
-/// Says when jobs run, where the data lives, and which URLs the project has.
+/// Says when jobs run, where the data lives, and which ports and URLs the project has.
 async fn announce(cluster: &Cluster, prepared: &Prepared) -> Result<()> {
     let services = &prepared.stack.services;
-    if services
-        .iter()
-        .any(|service| schedule::is_asked(&service.spec.labels))
-    {
-        for deployed in cluster.services(&prepared.project.name).await?.values() {
-            if let Some(service) = services
-                .iter()
-                .find(|service| service.name == deployed.spec.name)
-            {
-                print_notices(&cluster.client, service, &deployed.id).await;
-            }
+    let mut published = Vec::new();
+    for deployed in cluster.services(&prepared.project.name).await?.values() {
+        let Some(service) = services.iter().find(|it| it.name == deployed.spec.name) else {
+            continue;
+        };
+        if schedule::is_asked(&service.spec.labels) {
+            print_notices(&cluster.client, service, &deployed.id).await;
         }
+        published.extend(view::published_line(deployed));
     }
     prepared.finish(cluster).await?;
     let names = Vec::from_iter(services.iter().map(|service| service.name.clone()));
+    warn(&published);
     http::announce(&cluster.client, &names).await;
     Ok(())
 }

@@ -130,6 +130,7 @@ impl<'a> Report<'a> {
                 (Verb::Scale, _) => return Ok(()),
                 (Verb::Restart, _) => format!("Restarting service {name}"),
                 (_, Effect::Created) => format!("Creating service {name}"),
+                (_, Effect::Started) => format!("Starting service {name}"),
                 (_, Effect::Unchanged) => format!("Service {name} is up to date"),
                 _ => format!("Updating service {name}"),
             },
