@@ -181,7 +181,11 @@ pub async fn restart(
     };
     plans::run(&cluster.client, prepare).await?;
     match sent {
-        Some(prepared) => prepared.check_arrival(cluster).await,
+        Some(sent) => {
+            sent.files
+                .check_arrival(&cluster.client, &sent.project)
+                .await
+        }
         None => Ok(()),
     }
 }

@@ -49,13 +49,14 @@ impl CopyBack {
     /// Call this before the command starts. Says which directories get no files back.
     pub fn new(prepared: &Prepared, args: &ComposeRun, container: &ContainerSpec) -> Self {
         let service = &args.process.words[0];
+        let (project, shipments) = (&prepared.project, &prepared.files.shipments);
         let mut copy_back = Self {
-            project: prepared.project.name.clone(),
+            project: project.name.clone(),
             service: service.to_owned(),
-            staying: prepared.writable_directories(service, false),
+            staying: project.writable_directories(service, shipments, false),
             ..Self::default()
         };
-        for directory in prepared.writable_directories(service, true) {
+        for directory in project.writable_directories(service, shipments, true) {
             let (path, volume) = (shown(&directory.path), &directory.volume);
             if args.detach {
                 output::warn_once(&format!(

@@ -33,7 +33,6 @@ use crate::commands::{fail_with, image, warn};
 use crate::model::{Node, Service};
 use crate::output;
 use crate::project::directory::{Mode, shown};
-use crate::project::one_off::GivenDirectory;
 use crate::project::remembered::StoredFlags;
 use crate::project::{Exposure, PinnedImage, Plan, Project, data_apart};
 use crate::stack::Stack;
@@ -69,7 +68,7 @@ pub struct Prepared {
     /// See [`Draft::one_off`].
     one_off: Option<String>,
     ended_imports: Names,
-    files: Files,
+    pub files: Files,
     /// The directories of the selected services.
     directories: BTreeSet<PathBuf>,
     /// The home node, which the leader stores.
@@ -320,11 +319,6 @@ impl Prepared {
         Ok(())
     }
 
-    /// The writable directories of `run --volume`, or else those of the service itself.
-    pub fn writable_directories(&self, service: &str, are_given: bool) -> Vec<GivenDirectory> {
-        (self.project).writable_directories(service, &self.files.shipments, are_given)
-    }
-
     /// Uploads and imports the directories that the specs mount.
     pub async fn send(&mut self, cluster: &Cluster) -> Result<()> {
         self.files.warn_of_left_out(&self.project);
@@ -349,11 +343,6 @@ impl Prepared {
         image::await_copies(&cluster.client, &self.pushed).await?;
         warn(&self.outline);
         self.files.locate_data(cluster, &self.project).await?;
-        self.check_arrival(cluster).await
-    }
-
-    /// See [`Files::check_arrival`].
-    pub async fn check_arrival(&self, cluster: &Cluster) -> Result<()> {
         (self.files.check_arrival(&cluster.client, &self.project)).await
     }
 }
