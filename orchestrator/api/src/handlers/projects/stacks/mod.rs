@@ -27,7 +27,7 @@ use reading::{PlanBody, Purpose};
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
-use crate::wire::extract::Path;
+use crate::wire::extract::{JsonBody, Path};
 
 /// The name of a stack, and the ID of one of its plans.
 type PlanPath = Result<extract::Path<(String, String)>, PathRejection>;

@@ -72,8 +72,7 @@ async fn attempt(
     submission: &Submission,
     interrupts: &mut Signal,
 ) -> Result<bool> {
-    let (operation, project) = (&submission.request.operation, &submission.project);
-    if operation.is_empty() && submission.specs.is_empty() {
+    if submission.request.operation.is_empty() && submission.specs.is_empty() {
         return Ok(true);
     }
     let path = match submit(client, submission).await {
