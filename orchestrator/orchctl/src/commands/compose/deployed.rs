@@ -7,10 +7,10 @@ use anyhow::{Result, bail};
 use orch_api_types::orch::StackVolumes;
 use serde_json::json;
 
+use super::cluster::{Cluster, is_available};
 use super::data::files::Deployed;
 use super::deploy::host::{REPORT_TIMEOUT, is_anonymous};
 use super::stored::StoredProject;
-use super::{Cluster, is_available};
 use crate::client::{self, Client, segment};
 use crate::commands::{image, lookup};
 use crate::model::Service;

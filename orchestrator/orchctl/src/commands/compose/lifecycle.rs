@@ -9,9 +9,10 @@ use orch_project::Names;
 use orch_project::request::{Deployment, Operation, Verb};
 use serde_json::json;
 
-use super::Cluster;
+use super::cluster::Cluster;
 use super::deploy::notices;
-use super::deploy::prepare::{Prepared, Purpose};
+use super::deploy::options::Purpose;
+use super::deploy::prepare::Prepared;
 use super::plans::{self, Submission};
 use super::stored::StoredProject;
 use super::target::Target;

@@ -1,5 +1,6 @@
 //! `compose ...`: a Docker Compose project as a stack. [`crate::project`] translates it.
 
+mod cluster;
 mod data;
 mod deploy;
 mod deployed;
@@ -14,39 +15,26 @@ pub(super) mod stored;
 mod target;
 mod tool;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal as _};
+use anyhow::{Result, anyhow};
 
-use anyhow::{Result, anyhow, ensure};
-
-use orch_api_types::orch::{Artifact, CopyState};
-use orch_common::labels::namespace::NETWORK;
-use orch_stack_file::Document;
-
-use super::stack as stack_commands;
-use super::{exec, fail_with, warn};
+use super::{exec, warn};
 use crate::args::{
     Compose, ComposeCommand, ComposeConfig, DeployedCommand, Exec, Process, ProjectFlags,
 };
 use crate::client::{self, Client, Endpoint};
 use crate::flags::EnvEntry;
-use crate::model::Service;
 use crate::output;
-use crate::project::{NO_NETWORK, Plan, Project, SERVICE};
-use crate::stack::{self, Stack, full_name};
+use crate::project::Plan;
+use cluster::Cluster;
 use data::files::{Deployed, Files};
 use data::{backup, restore};
 use deploy::check::Problems;
+use deploy::reading::read_valid_part;
+use deploy::run::has_terminal;
 use observe::{forward, image_list, inspect, logs, one_offs, wait};
-pub(super) use plans::Interrupted;
 use removal::down;
 use target::Target;
 use tool::Tool;
-
-/// The manager that a command talks to.
-pub struct Cluster {
-    client: Client,
-}
 
 pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Result<()> {
     let flags = &args.project;
@@ -164,116 +152,6 @@ async fn on_deployed(
         }
         DeployedCommand::Rm(args) => down::rm(cluster, &target(&args.services)?, &args).await,
     }
-}
-
-impl Cluster {
-    /// The deployed services of a project, by their names in it.
-    async fn services(&self, project: &str) -> Result<BTreeMap<String, Service>> {
-        let (prefix, mut services) = (full_name(project, ""), BTreeMap::new());
-        for (name, service) in stack_commands::objects(&self.client, "/services", project).await? {
-            let service: Service = client::from_value(service)?;
-            let key = name.strip_prefix(&prefix).unwrap_or(&name).to_owned();
-            services.insert(
-                service.spec.labels.get(SERVICE).cloned().unwrap_or(key),
-                service,
-            );
-        }
-        Ok(services)
-    }
-
-    /// Those with these names; all, if none is named.
-    async fn named(&self, project: &str, names: &[String]) -> Result<BTreeMap<String, Service>> {
-        let mut services = self.services(project).await?;
-        for name in names {
-            ensure!(
-                services.contains_key(name),
-                "no such service: {name} is not deployed in project {project}"
-            );
-        }
-        services.retain(|name, _| names.is_empty() || names.contains(name));
-        Ok(services)
-    }
-
-    /// Those that a command only shows. That includes orphans, and needs no right to the record.
-    async fn shown(&self, target: &Target) -> Result<BTreeMap<String, Service>> {
-        let (mut services, named) = (
-            self.services(&target.project).await?,
-            &target.selection.named,
-        );
-        target.check_names(|key| services.contains_key(key))?;
-        services.retain(|key, _| named.is_empty() || named.contains(key));
-        Ok(services)
-    }
-}
-
-/// Whether a node that is up has a complete copy.
-fn is_available(artifact: &Artifact) -> bool {
-    artifact
-        .copies
-        .iter()
-        .any(|copy| copy.state == CopyState::Stored)
-}
-
-fn has_terminal(process: &Process) -> bool {
-    !process.no_tty && io::stdin().is_terminal() && io::stdout().is_terminal()
-}
-
-/// Reads the stack file that a project has become.
-fn read_stack(project: &Project, document: &Document) -> Result<Stack> {
-    let source = stack::Project {
-        name: &project.name,
-        profiles: &[],
-        // Compose has resolved all that are set.
-        variables: &|_| None,
-        read: &crate::input::read_small_file,
-    };
-    let mut stack = stack::read(document, &source).map_err(|fault| anyhow!(fault.words))?;
-    // Whatever a stack would drop is an error here.
-    fail_with(
-        stack
-            .warnings
-            .iter()
-            .map(|warning| warning.words.clone())
-            .collect(),
-    )?;
-    let files = stack.secrets.iter_mut().chain(&mut stack.configs);
-    files.for_each(deploy::secrets::allow_empty);
-    let mut used = Vec::new();
-    for task in stack
-        .services
-        .iter_mut()
-        .map(|service| &mut service.spec.task_template)
-    {
-        let labels = &task.container_spec.labels;
-        if labels.contains_key(NO_NETWORK) || labels.contains_key(NETWORK) {
-            task.networks.clear();
-        }
-        used.extend(task.networks.iter().map(|network| network.target.clone()));
-    }
-    stack
-        .networks
-        .retain(|network| used.contains(&network.name));
-    Ok(stack)
-}
-
-/// The stack of the `selected` services. If it has `problems`, only as much of it as is valid.
-fn read_valid_part(
-    project: &Project,
-    plan: &Plan,
-    selected: &BTreeSet<String>,
-    problems: &mut Problems,
-) -> Option<Stack> {
-    let read = |project: &Project, names: &BTreeSet<String>| {
-        read_stack(project, &project.stack(names, plan)?)
-    };
-    problems.note(read(project, selected)).or_else(|| {
-        let (mut project, mut valid) = (project.clone(), selected.clone());
-        problems
-            .extend(project.salvage(&mut valid, &|project, names| read(project, names).map(drop)));
-        valid
-            .first()
-            .and_then(|_| problems.note(read(&project, &valid)))
-    })
 }
 
 fn config(flags: &ProjectFlags, args: &ComposeConfig) -> Result<()> {

@@ -7,7 +7,7 @@ use anyhow::Result;
 use jiff::Timestamp;
 use serde_json::json;
 
-use super::Cluster;
+use super::cluster::Cluster;
 use super::plans::OUTAGE_TIMEOUT;
 use crate::client;
 use crate::model::{Service, Task};

@@ -5,10 +5,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use orch_stack_file::{Document, EnvFiles, MAX_BYTES, Options, Source};
 
-use super::failed;
 use crate::args::ComposeFiles;
 use crate::output;
 
@@ -28,7 +27,7 @@ impl Variables {
         for path in paths {
             let name = &path.display().to_string();
             let bytes = File::open(&path).and_then(read);
-            let bytes = &bytes.map_err(failed(format!("cannot read {name}")))?;
+            let bytes = &bytes.with_context(|| format!("cannot read {name}"))?;
             files.read(Source { name, bytes }, &|name| std::env::var(name).ok())?;
         }
         for warning in &files.warnings {
@@ -72,7 +71,7 @@ pub fn load(files: &ComposeFiles, variables: &Variables, interpolate: bool) -> R
             "-" => read(io::stdin()),
             _ => File::open(path).and_then(read),
         };
-        let bytes = bytes.map_err(failed(format!("cannot read {name}")))?;
+        let bytes = bytes.with_context(|| format!("cannot read {name}"))?;
         contents.push((bytes, name));
     }
     let sources = contents.iter().map(|(bytes, name)| Source { name, bytes });

@@ -4,15 +4,15 @@ mod config;
 mod deploy;
 pub(super) mod files;
 pub(super) mod notices;
+pub(super) mod objects;
 pub mod remade;
 pub(super) mod rights;
 pub(super) mod sleep_risks;
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::Sleep;
 use orch_common::labels::sleep::AFTER;
@@ -21,12 +21,12 @@ use serde_json::{Value, json};
 use super::service::{TaskQuery, list as list_services, print_tasks};
 use super::{each, fail_with, filters, service_logs};
 use crate::args::{ListFlags, StackCommand, StackPs};
-use crate::client::{self, Client, segment};
-use crate::flags::Assignment;
+use crate::client::{Client, segment};
 use crate::model::Task;
 use crate::progress::{sleep, snapshot};
 use crate::stack::NAMESPACE;
 use crate::{output, view};
+use objects::{objects, of};
 
 /// Time between questions to the daemon whether a stack's tasks have ended.
 const POLL: Duration = Duration::from_millis(200);
@@ -55,7 +55,7 @@ pub async fn run(client: &Client, command: StackCommand) -> Result<()> {
                 failures.extend(Box::pin(removing).await.err());
                 if failures
                     .iter()
-                    .any(|error: &anyhow::Error| error.is::<super::compose::Interrupted>())
+                    .any(|error: &anyhow::Error| error.is::<super::compose::plans::Interrupted>())
                 {
                     break;
                 }
@@ -81,34 +81,6 @@ pub async fn run(client: &Client, command: StackCommand) -> Result<()> {
             skip_interpolation,
         } => config::run(&files, !skip_interpolation),
     }
-}
-
-/// The filter of everything that belongs to a stack.
-fn of(stack: &str) -> Assignment {
-    Assignment {
-        key: "label".to_owned(),
-        value: format!("{NAMESPACE}={stack}"),
-    }
-}
-
-/// The stack's services, networks, secrets or configs as the cluster has them, by name.
-pub(super) async fn objects(
-    client: &Client,
-    path: &str,
-    stack: &str,
-) -> Result<BTreeMap<String, Value>> {
-    let filters = filters::encode(&[of(stack)]).unwrap_or_default();
-    let found: Vec<Value> = client.get(path).query("filters", &filters).json().await?;
-    let named = found.into_iter().filter_map(|object| {
-        let name = client::name(&object)?.to_owned();
-        Some((name, object))
-    });
-    Ok(named.collect())
-}
-
-/// An error that first says what failed, and then why.
-fn failed<E: Display>(what: impl Display) -> impl FnOnce(E) -> anyhow::Error {
-    move |why| anyhow!("{what}: {why}")
 }
 
 fn text(value: &Value) -> String {

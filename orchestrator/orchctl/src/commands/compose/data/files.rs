@@ -264,7 +264,7 @@ impl Files {
         {
             let id = shipment.version.archive;
             let is_stored = stored.iter().any(|artifact| {
-                artifact.id == id && crate::commands::compose::is_available(artifact)
+                artifact.id == id && crate::commands::compose::cluster::is_available(artifact)
             });
             // The same files of another project could go with that one before they are deployed.
             let is_foreign = !project.record.artifacts.contains(&id.to_string());

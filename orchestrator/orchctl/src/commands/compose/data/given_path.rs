@@ -9,10 +9,7 @@ use anyhow::{Result, bail};
 use orch_api_types::orch::NodeVolume;
 
 use super::files::Deployed;
-use crate::args::{ComposeUp, ProjectFlags};
-use crate::client::Host;
-use crate::commands::compose::Cluster;
-use crate::commands::compose::deploy::prepare::{Prepared, Purpose};
+use crate::commands::compose::cluster::Cluster;
 use crate::model::{Info, Node};
 use crate::output;
 use crate::project::{Plan, Project, data_away_from};
@@ -25,7 +22,7 @@ pub struct GivenPaths {
     /// At least one.
     paths: Vec<PathBuf>,
     /// Whether nothing else in the project needs a home node.
-    is_only_use_of_home: bool,
+    pub is_only_use_of_home: bool,
     /// The project's home node; `None` if the service's own constraints choose the node.
     node: Option<Node>,
     /// The command's data on another node than that.
@@ -65,7 +62,7 @@ impl GivenPaths {
     }
 
     /// Whether the command runs on the node that `orchctl` is connected to.
-    async fn is_on_manager(&self, cluster: &Cluster) -> Result<bool> {
+    pub async fn is_on_manager(&self, cluster: &Cluster) -> Result<bool> {
         let swarm = cluster.client.get("/info").json::<Info>().await?.swarm;
         let is_home = self
             .node
@@ -74,7 +71,7 @@ impl GivenPaths {
         Ok(swarm.nodes == 1 || (is_home && self.distant_data.is_none()))
     }
 
-    fn refuse_a_move(&self) -> Result<()> {
+    pub fn refuse_a_move(&self) -> Result<()> {
         let (Some(node), Some(data)) = (&self.node, &self.distant_data) else {
             return Ok(());
         };
@@ -89,7 +86,7 @@ impl GivenPaths {
 
     /// Keeps the node from creating an empty directory in place of one on this machine. A restore
     /// would find nothing in it, and a backup would seem to have arrived.
-    fn guard_local_paths(&self, stack: &mut Stack) {
+    pub fn guard_local_paths(&self, stack: &mut Stack) {
         let node = match &self.node {
             Some(node) => format!("the node {}", node.description.hostname),
             None => "the node that runs the command".to_owned(),
@@ -113,30 +110,4 @@ impl GivenPaths {
             }
         }
     }
-}
-
-/// Prepares the project for `run`.
-pub async fn prepare(
-    cluster: &Cluster,
-    flags: &ProjectFlags,
-    mut args: ComposeUp,
-) -> Result<Prepared> {
-    if matches!(cluster.client.endpoint().await?.host, Host::Unix(_)) {
-        let prepared = Box::pin(Prepared::new(cluster, flags, &args, Purpose::OneOff)).await?;
-        match &prepared.given_paths {
-            Some(given) if !given.is_on_manager(cluster).await? => {}
-            Some(_) | None => return Ok(prepared),
-        }
-    }
-    args.copies_absolute_paths = true;
-    let mut prepared = Box::pin(Prepared::new(cluster, flags, &args, Purpose::OneOff)).await?;
-    if let Some(given) = prepared.given_paths.take() {
-        given.refuse_a_move()?;
-        given.guard_local_paths(&mut prepared.stack);
-        if given.is_only_use_of_home && !given.is_on_manager(cluster).await? {
-            // The manager takes no tasks now, and must be the home again once it does.
-            prepared.home = None;
-        }
-    }
-    Ok(prepared)
 }

@@ -19,11 +19,12 @@ use orch_project::graph::Graph;
 use orch_project::request::{Deployment, Operation, Removal, Verb};
 
 use crate::client::{Files, segment};
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::deploy::host::REPORT_TIMEOUT;
 use crate::commands::compose::deploy::task::until;
+use crate::commands::compose::deployed;
 use crate::commands::compose::plans::{self, Submission};
 use crate::commands::compose::stored::StoredProject;
-use crate::commands::compose::{Cluster, deployed};
 use crate::commands::fail_with;
 use crate::poll::poll_until;
 

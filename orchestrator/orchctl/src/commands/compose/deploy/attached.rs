@@ -10,7 +10,7 @@ use tokio::signal::unix::{self, SignalKind};
 
 use super::ending::Ending;
 use crate::args::{ComposeLogs, ComposeUp};
-use crate::commands::compose::Cluster;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::observe::logs;
 use crate::commands::compose::plans::{self, Interrupted, Submission};
 use crate::commands::compose::replicas::{POLL, Snapshot, TERMINATED};

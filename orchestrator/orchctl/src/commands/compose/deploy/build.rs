@@ -7,7 +7,7 @@ use orch_project::images::{NextImages, PulledImage};
 
 use crate::advice;
 use crate::args::{ComposeBuild, ComposePull, ComposePush, ProjectFlags};
-use crate::commands::compose::Cluster;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::images::{self, Build, Images, Wishes};
 use crate::commands::compose::tool::Tool;
 use crate::commands::{fail_with, image, warn};

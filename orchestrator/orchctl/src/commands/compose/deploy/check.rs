@@ -14,7 +14,7 @@ use orch_project::request::Deployment;
 
 use super::draft::Draft;
 use crate::client::Client;
-use crate::commands::compose::Cluster;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::images::Images;
 use crate::commands::ports;
 use crate::commands::stack::{remade, rights};

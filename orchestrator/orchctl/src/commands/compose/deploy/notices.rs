@@ -7,11 +7,12 @@ use orch_api_types::orch::NodeVolume;
 use tokio::time::timeout;
 
 use crate::args::ProjectFlags;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::data::comparison::Intent;
 use crate::commands::compose::data::files::{self, Files, summary, sync_advice};
+use crate::commands::compose::deployed;
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
-use crate::commands::compose::{Cluster, deployed};
 use crate::project::Project;
 use crate::project::directory::{Mode, shown};
 use crate::{advice, output};

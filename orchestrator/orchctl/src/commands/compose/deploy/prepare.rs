@@ -17,18 +17,21 @@ use super::check::Problems;
 use super::draft::Draft;
 use super::ending::Ending;
 use super::host;
-use super::orphans::{Handling, Orphans};
+use super::options::{Purpose, load, orphan_handling, renewed_services, wishes};
+use super::orphans::Orphans;
 use super::outline::{changed_outline, empty_volumes};
+use super::reading::{read_stack, read_valid_part};
 use super::{branch, check};
 use crate::args::{ComposeUp, ProjectFlags};
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::data::comparison::Intent;
 use crate::commands::compose::data::files::{self, Deployed, Files};
 use crate::commands::compose::data::given_path::GivenPaths;
 use crate::commands::compose::data::{import, volume_drivers};
-use crate::commands::compose::images::{self, Build, Images, Wishes};
+use crate::commands::compose::deployed;
+use crate::commands::compose::images::{self, Images};
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
-use crate::commands::compose::{Cluster, deployed, read_stack, read_valid_part};
 use crate::commands::{fail_with, image, warn};
 use crate::model::{Node, Service};
 use crate::output;
@@ -40,16 +43,6 @@ use crate::stack::Stack;
 /// The end of the names of the volumes that only this command uses.
 static RUN_SUFFIX: LazyLock<String> =
     LazyLock::new(|| format!("-run-{:06x}", Timestamp::now().as_microsecond() & 0xff_ffff));
-
-/// The command that a project is prepared for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
-    Up,
-    DryRun,
-    OneOff,
-    /// Only its files and secrets are used.
-    Restart,
-}
 
 /// A project that has passed all checks.
 pub struct Prepared {
@@ -370,33 +363,6 @@ fn lost_data(
     }
 }
 
-/// The project, with what the flags override.
-fn load(tool: &mut Tool, args: &ComposeUp) -> Result<Project> {
-    let mut project = tool.load_unchecked(&args.services)?;
-    tool.fill_files(&mut project)?;
-    for volume in &args.volumes {
-        let base = std::env::current_dir()?;
-        let mut relative = None;
-        if args.copies_absolute_paths {
-            // After a symbolic link, the shell's `$PWD` differs from the directory's real path.
-            let of_shell = std::env::var_os("PWD").map(PathBuf::from);
-            let of_shell =
-                of_shell.filter(|path| path.canonicalize().is_ok_and(|real| real == base));
-            let mut spellings = of_shell.iter().chain([&base]);
-            relative = spellings.find_map(|base| project.relative_volume(volume, base));
-        }
-        project.mount(
-            &args.services[0],
-            relative.as_ref().unwrap_or(volume),
-            &base,
-        )?;
-    }
-    for scale in &args.scale {
-        project.scale(&scale.service, scale.replicas)?;
-    }
-    Ok(project)
-}
-
 /// The plan with the deployed images. The `renewed` services get new anonymous volumes.
 fn first_plan(
     project: &Project,
@@ -426,22 +392,6 @@ fn generations(
     project.services.keys().filter_map(generation).collect()
 }
 
-fn orphan_handling(args: &ComposeUp, purpose: Purpose) -> Handling {
-    match purpose {
-        _ if args.remove_orphans => Handling::Remove,
-        Purpose::Up | Purpose::DryRun => Handling::AsConfigured,
-        Purpose::OneOff | Purpose::Restart => Handling::Keep,
-    }
-}
-
-/// The services that get new anonymous volumes. Their dependencies keep theirs.
-fn renewed_services(project: &Project, args: &ComposeUp) -> Result<BTreeSet<String>> {
-    if !args.renew_anon_volumes {
-        return Ok(BTreeSet::new());
-    }
-    project.select(&args.services, false)
-}
-
 /// Chooses ports, and applies the flags of a branch. Returns the refusals for its images.
 async fn adapt_to_cluster(
     cluster: &Cluster,
@@ -460,19 +410,6 @@ async fn adapt_to_cluster(
         return Ok(Vec::new());
     }
     images::shared_with_others(&cluster.client, project).await
-}
-
-fn wishes(args: &ComposeUp, purpose: Purpose) -> Wishes<'static> {
-    Wishes {
-        build: match (args.start.build, args.no_build) {
-            (true, _) => Build::All(&[]),
-            (false, true) => Build::Nothing,
-            (false, false) => Build::Missing,
-        },
-        pull: args.start.pull,
-        dry_run: purpose == Purpose::DryRun,
-        is_one_off: purpose == Purpose::OneOff,
-    }
 }
 
 /// The images of the deployed services whose `image` has not changed.

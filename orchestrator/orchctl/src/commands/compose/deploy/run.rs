@@ -1,6 +1,8 @@
 //! `compose run`: a job with the spec of a service. Its task waits until this command has attached,
 //! so no output is lost.
 
+use std::io::{self, IsTerminal as _};
+
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use orch_api_types::{ContainerSpec, Healthcheck, Job, Mode, RestartPolicy, ServiceSpec, TaskSpec};
 use orch_common::labels::address::{IPV4, IPV6};
@@ -11,14 +13,15 @@ use orch_project::labels::{AUTO_REMOVE, RUN_NAME};
 use orch_project::request::Deployment;
 
 use super::env_files::read_variables;
+use super::options::Purpose;
 use super::prepare::Prepared;
 use super::task::until;
 use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
-use crate::client::{self, Client, credentials, segment};
+use crate::client::{self, Client, Host, credentials, segment};
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::data::copy_back::CopyBack;
-use crate::commands::compose::data::given_path;
+use crate::commands::compose::plans;
 use crate::commands::compose::tool::Tool;
-use crate::commands::compose::{Cluster, has_terminal, plans};
 
 use crate::commands::{ports, task, warn};
 use crate::container_options::split_words;
@@ -106,7 +109,7 @@ async fn deploy_dependencies(
     };
     let mut own = None;
     let prepare = async || {
-        let mut prepared = given_path::prepare(cluster, flags, up()).await?;
+        let mut prepared = prepare_project(cluster, flags, up()).await?;
         let name = prepared.project.cluster_name(key);
         confirm_ports(&cluster.client, &prepared, &name, args).await?;
         prepared.send(cluster).await?;
@@ -117,6 +120,37 @@ async fn deploy_dependencies(
     };
     plans::run(&cluster.client, prepare).await?;
     own.with_context(|| format!("no such service: {key}"))
+}
+
+/// An absolute path of `--volume` is copied, unless the command runs on this machine anyway.
+async fn prepare_project(
+    cluster: &Cluster,
+    flags: &ProjectFlags,
+    mut args: ComposeUp,
+) -> Result<Prepared> {
+    if matches!(cluster.client.endpoint().await?.host, Host::Unix(_)) {
+        let prepared = Box::pin(Prepared::new(cluster, flags, &args, Purpose::OneOff)).await?;
+        match &prepared.given_paths {
+            Some(given) if !given.is_on_manager(cluster).await? => {}
+            Some(_) | None => return Ok(prepared),
+        }
+    }
+    args.copies_absolute_paths = true;
+    let mut prepared = Box::pin(Prepared::new(cluster, flags, &args, Purpose::OneOff)).await?;
+    if let Some(given) = prepared.given_paths.take() {
+        given.refuse_a_move()?;
+        given.guard_local_paths(&mut prepared.stack);
+        if given.is_only_use_of_home && !given.is_on_manager(cluster).await? {
+            // The manager takes no tasks now, and must be the home again once it does.
+            prepared.home = None;
+        }
+    }
+    Ok(prepared)
+}
+
+/// Whether a process gets a terminal.
+pub fn has_terminal(process: &Process) -> bool {
+    !process.no_tty && io::stdin().is_terminal() && io::stdout().is_terminal()
 }
 
 /// Fills in the IDs of the secrets and configs, which the plan has stored.

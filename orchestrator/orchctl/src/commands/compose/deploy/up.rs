@@ -7,13 +7,15 @@ use orch_project::Names;
 use orch_project::request::{Deployment, Verb};
 
 use super::attached::{Attached, Since};
-use super::prepare::{Prepared, Purpose};
+use super::options::Purpose;
+use super::prepare::Prepared;
 use super::{branch, dry_run, no_recreate, safeguards};
 use crate::args::{ComposeUp, ProjectFlags};
 use crate::client::{self};
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::data::files::Files;
+use crate::commands::compose::history;
 use crate::commands::compose::plans::{self, Submission};
-use crate::commands::compose::{Cluster, history};
 use crate::commands::stack::notices::print_notices;
 use crate::commands::stack::sleep_risks::warn_of_risks;
 use crate::commands::{http, ports, warn};

@@ -17,7 +17,7 @@ use orch_content::Digest;
 use orch_content::image::Platform;
 use orch_project::images::NextImages;
 
-use super::Cluster;
+use super::cluster::Cluster;
 use super::stored::read_stack;
 use super::tool::Tool;
 use crate::advice;
@@ -254,9 +254,9 @@ impl<'a> Images<'a> {
     /// The artifact that a reference is pinned to, if some node has it.
     fn stored(&self, image: &PinnedImage) -> Option<&Artifact> {
         let (_, digest) = image.reference.split_once('@')?;
-        self.artifacts
-            .iter()
-            .find(|artifact| artifact.id.to_string() == digest && super::is_available(artifact))
+        self.artifacts.iter().find(|artifact| {
+            artifact.id.to_string() == digest && super::cluster::is_available(artifact)
+        })
     }
 
     /// `None` if a dry run cannot know the image.

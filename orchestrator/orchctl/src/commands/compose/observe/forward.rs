@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use crate::args::{ComposeForward, PortPair, ProjectFlags};
-use crate::commands::compose::Cluster;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::tool::Tool;
 use crate::commands::forward::serve;
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::args::{ComposeImages, ImagesFormat};
 use crate::client::{Client, segment};
-use crate::commands::compose::Cluster;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::replicas::Snapshot;
 use crate::commands::lookup;
 use crate::format::{align, decimal_size, human_duration};

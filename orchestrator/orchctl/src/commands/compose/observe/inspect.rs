@@ -9,9 +9,10 @@ use orch_common::labels::placement::FAILOVER;
 use serde_json::json;
 
 use crate::args::{ComposePort, ComposePs, Cp, ProjectFlags};
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::replicas::{Snapshot, slot_of};
 use crate::commands::compose::tool::Tool;
-use crate::commands::compose::{Cluster, deployed, lifecycle};
+use crate::commands::compose::{deployed, lifecycle};
 use crate::commands::{cp, task};
 use crate::copy::{Location, Side};
 use crate::model::{Node, Service, Task};

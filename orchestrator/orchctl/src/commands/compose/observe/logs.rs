@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use orch_api_types::orch::LogSource;
 
 use crate::args::{ComposeLogs, LogFlags};
-use crate::commands::compose::Cluster;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::replicas::{Snapshot, slot_of};
 use crate::commands::compose::target::Target;
 use crate::commands::service_logs;

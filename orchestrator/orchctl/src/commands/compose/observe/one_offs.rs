@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 
-use crate::commands::compose::{Cluster, lifecycle};
+use crate::commands::compose::cluster::Cluster;
+use crate::commands::compose::lifecycle;
 use crate::model::Service;
 use crate::project::{ONE_OFF, SERVICE, cluster_name};
 

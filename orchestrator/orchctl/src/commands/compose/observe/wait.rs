@@ -5,7 +5,7 @@ use jiff::Timestamp;
 
 use crate::advice;
 use crate::args::{ComposeDown, ComposeWait, ProjectFlags, StopTimeout};
-use crate::commands::compose::Cluster;
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::removal::down;
 use crate::commands::compose::replicas::{POLL, Snapshot, TERMINATED};
 use crate::commands::compose::target::Target;

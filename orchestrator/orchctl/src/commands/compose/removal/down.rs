@@ -14,13 +14,14 @@ use orch_project::teardown::Teardown;
 use super::teardown::{self, BuiltImages, image_of, may_mount, pushed_images};
 use crate::args::{ComposeDown, ComposeRm, ProjectFlags, RemovedImages};
 use crate::client::{self, Client};
+use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::deploy::{dry_run, orphans};
+use crate::commands::compose::lifecycle;
 use crate::commands::compose::plans::{self, Submission};
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::target::Target;
 use crate::commands::compose::tool::{self, Tool};
-use crate::commands::compose::{Cluster, lifecycle};
-use crate::commands::stack;
+use crate::commands::stack::objects::objects;
 use crate::model::Service;
 use crate::progress::sleep;
 use crate::{input, output};
@@ -269,10 +270,7 @@ fn mounted_anonymous_volumes(project: &StoredProject, services: &Names) -> Names
 /// Removes a stack as `down` does, if `compose up` has deployed it. Returns whether it has.
 pub async fn remove_if_project(client: &Client, name: &str) -> Result<bool> {
     let mut is_project = false;
-    for service in stack::objects(client, "/services", name)
-        .await?
-        .into_values()
-    {
+    for service in objects(client, "/services", name).await?.into_values() {
         let spec = client::from_value::<Service>(service)?.spec;
         is_project |= spec.labels.contains_key(FAILOVER)
             && spec
