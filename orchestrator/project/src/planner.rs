@@ -229,8 +229,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Adds the steps for networks that must wait, after the removals of some `orphans`. Returns the
-    /// steps that the services need.
+    /// Adds the steps for networks that must wait, after the removals of some `orphans`. Returns
+    /// the steps that the services need.
     fn prepare_networks(&mut self, provisions: &Provisions, orphans: Vec<usize>) -> Vec<usize> {
         let (mut needs, mut networks, mut users) = (orphans, Vec::new(), Names::new());
         for ((_, name), provision) in &provisions.objects {

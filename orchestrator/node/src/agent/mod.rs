@@ -139,8 +139,7 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let desired = Desired::new(plane.clone(), address, &folder, last.as_ref(), &ledger);
     let (assignment, assigned) = watch::channel(last.map(Arc::new));
     context.plane.send_replace(Some(plane.clone()));
-    let details = usage::Details(assigned.clone());
-    context.details.send_replace(Some(details));
+    (context.details).send_replace(Some(usage::Details(assigned.clone())));
     let engine = Engine::new(&options.engine_socket);
     let node = Arc::new(plugin::Node::new(
         assigned.clone(),
@@ -156,8 +155,6 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
     let host = report_host(&mut loops, (&options, address), &plane, &client, &assigned);
     node.watch_engine(&mut loops);
     sleep::start(&mut loops, (&node_id, &engine), &plane, &client, &assigned);
-    let files = Files::below(&options.run_dir);
-    serve_containers(&mut loops, &plane, &ledger, &assigned, &files);
     let (networks, keeper) = networks::keeper(engine.clone(), ledger.clone(), assigned.clone());
     loops.start("engine networks", keeper);
     let heirs = inheritance::Heirs::below(&options.run_dir);
@@ -178,12 +175,13 @@ pub async fn run(context: AgentContext, shutdown: CancellationToken) -> anyhow::
         node: node_id,
         networks,
         failed_logs: FailedLogs::of(&options),
-        files,
+        files: Files::below(&options.run_dir),
         hosts_files: node.hosts_files.clone(),
         socket: DockerSocket::of(&options),
         allows_privileges: options.allow_privileges,
         progress,
     };
+    serve_containers(&mut loops, &plane, &ledger, &assigned, &executor.files);
     loops.repeat("logs of failed tasks", executor.failed_logs.clone());
     let connector = swarm::Connector::new(&executor, node, assigned.clone());
     loops.start("Swarm containers", connector);

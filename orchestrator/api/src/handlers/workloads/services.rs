@@ -142,9 +142,8 @@ pub async fn update(
                 && control::is_unchanged(&state, &found, &spec)
             {
                 caller.change().is_without_effect = true;
-                return Ok(Json(
-                    json!({ "Warnings": nonempty(warnings), "Unchanged": true }),
-                ));
+                let answer = json!({ "Warnings": nonempty(warnings), "Unchanged": true });
+                return Ok(Json(answer));
             }
             if control::stays_stopped(&found, &spec) {
                 warnings.push(format!(
@@ -165,9 +164,8 @@ pub async fn update(
             caller.run(&manager, update).await?;
         }
         "previous" => {
-            caller
-                .run(&manager, Command::RollbackService { id, version })
-                .await?;
+            let rollback = Command::RollbackService { id, version };
+            caller.run(&manager, rollback).await?;
         }
         other => {
             return Err(ApiError::bad_request(format!(

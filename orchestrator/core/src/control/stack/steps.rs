@@ -152,37 +152,9 @@ pub(super) fn begin(
                 .get(&step.name)
                 .cloned()
                 .ok_or_else(|| ControlError::invalid("the request lacks its spec"))?;
-            let is_forced = stored.plan.forces(index);
             replacement::relink(executor.tx, input, &mut planned.spec);
-            if verb == Verb::Create {
-                return executor.create(service, planned, is_forced);
-            } else if let (Verb::Swarm, Some(service)) = (verb, &service) {
-                return executor.update_as_in_swarm(service, planned);
-            }
-            if let Some(service) = &service {
-                if (verb == Verb::Run && is_being_deployed(executor.tx, service))
-                    || (!is_forced && is_running_as(executor.tx, service, &planned.spec))
-                {
-                    return Ok(Begun::with(Effect::Unchanged, None));
-                } else if input
-                    .originals
-                    .get(&step.name)
-                    .is_some_and(|original| *original != service.spec)
-                {
-                    planned.spec = rebased(planned.spec, service, verb);
-                }
-                if verb == Verb::Restart && planned.spec.task.is_equivalent(&service.spec.task) {
-                    planned.spec = running_spec(executor.tx, service).unwrap_or(planned.spec);
-                }
-            }
-            let restarted = service.clone().filter(|_| verb == Verb::Restart);
-            let first = restarted.and_then(|old| lifecycle::restarted_from(&old, &planned.spec));
-            let begun = executor.deploy(service, planned, is_forced)?;
-            lifecycle::keep_containers(executor.tx, &step.name, first);
-            if verb == Verb::Rollback || first.is_some() {
-                skip_canary(executor.tx, &step.name);
-            }
-            Ok(begun)
+            let original = input.originals.get(&step.name);
+            executor.apply(service, planned, original, stored.plan.forces(index))
         }
         (Action::Start, Some(service)) => executor.start(&service),
         (Action::Start, None) => Err(ControlError::not_found("service", &step.name)),
@@ -276,6 +248,42 @@ struct Executor<'a, 't> {
 }
 
 impl Executor<'_, '_> {
+    /// Deploys a spec as the verb demands. `original` is the service's spec when it was planned.
+    fn apply(
+        &mut self,
+        service: Option<Arc<Service>>,
+        mut planned: PlannedService,
+        original: Option<&ServiceSpec>,
+        is_forced: bool,
+    ) -> Result<Begun, ControlError> {
+        let (verb, name) = (self.verb, planned.spec.name.clone());
+        if verb == Verb::Create {
+            return self.create(service, planned, is_forced);
+        } else if let (Verb::Swarm, Some(service)) = (verb, &service) {
+            return self.update_as_in_swarm(service, planned);
+        }
+        if let Some(service) = &service {
+            if (verb == Verb::Run && is_being_deployed(self.tx, service))
+                || (!is_forced && is_running_as(self.tx, service, &planned.spec))
+            {
+                return Ok(Begun::with(Effect::Unchanged, None));
+            } else if original.is_some_and(|original| *original != service.spec) {
+                planned.spec = rebased(planned.spec, service, verb);
+            }
+            if verb == Verb::Restart && planned.spec.task.is_equivalent(&service.spec.task) {
+                planned.spec = running_spec(self.tx, service).unwrap_or(planned.spec);
+            }
+        }
+        let restarted = service.clone().filter(|_| verb == Verb::Restart);
+        let first = restarted.and_then(|old| lifecycle::restarted_from(&old, &planned.spec));
+        let begun = self.deploy(service, planned, is_forced)?;
+        lifecycle::keep_containers(self.tx, &name, first);
+        if verb == Verb::Rollback || first.is_some() {
+            skip_canary(self.tx, &name);
+        }
+        Ok(begun)
+    }
+
     fn deploy(
         &mut self,
         service: Option<Arc<Service>>,

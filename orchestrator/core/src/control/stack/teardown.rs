@@ -49,8 +49,9 @@ fn other_records<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = &'
     others.map(|other| &other.record)
 }
 
-/// Removes a project's history, its home node, and its earlier images and files. Its record goes with its last
-/// plan, unless it lists something that a later command has yet to remove, or to spare.
+/// Removes a project's history, its home node, and its earlier images and files. Its record goes
+/// with its last plan, unless it lists something that a later command has yet to remove, or to
+/// spare.
 pub(super) fn forget(tx: &mut Tx<'_>, stack: &mut Stack) {
     let (name, record) = (stack.name.as_str(), &mut stack.record);
     for entry in Vec::from_iter(tx.history(name).cloned()) {
