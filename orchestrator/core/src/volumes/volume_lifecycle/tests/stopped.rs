@@ -61,6 +61,7 @@ fn directory_that_the_last_task_writes_as_it_ends_is_tracked_with_the_report() {
     let mut service = bench.service(&id);
     service.spec.mode = ServiceMode::Replicated { replicas: 0 };
     bench.change(|tx| tx.put(service));
+    bench.step();
     assert!(bench.wanted(&id).is_empty());
     let volumes = HostVolumes::of(["data".to_owned()].into());
     let reported = bench.write(|tx| {

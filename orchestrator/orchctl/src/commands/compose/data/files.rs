@@ -78,6 +78,8 @@ impl Deployed {
         others.retain(|other| running.is_some_and(|it| rank(&it) == rank(other) && it != *other));
         let mut removed = self.removed.values().flatten();
         let recorded = removed.find(|mount| mount.source == volume);
+        let recorded = recorded.and_then(Shipment::of);
+        let recorded = recorded.filter(|it| !it.only_keeps_volume());
         let mut copies = Vec::from_iter(&self.volumes);
         copies.retain(|copy| copy.name == volume);
         let source = Source::new(key, directory);
@@ -85,7 +87,7 @@ impl Deployed {
             facts: Facts {
                 empty: Tree::default().blob()?.digest,
                 running,
-                recorded: recorded.and_then(Shipment::of).map(|it| it.version),
+                recorded: recorded.map(|it| it.version),
                 copies,
                 sync: None,
                 has_repository: source.tracked.is_some(),

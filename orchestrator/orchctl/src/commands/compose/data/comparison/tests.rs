@@ -97,7 +97,7 @@ impl World {
     fn files(&self) -> String {
         shell(
             &self.volume().0,
-            "grep -r --exclude='.git*' . | sort | xargs",
+            "grep -r --exclude='.git*' . | LC_ALL=C sort | xargs",
         )
         .trim()
         .to_owned()
@@ -273,7 +273,7 @@ fn ignored_files_only_fill_a_new_volume() {
     assert_eq!(world.up(), "kept");
     world.edit("echo 2 >a");
     world.up();
-    assert_eq!(world.files(), "a:2 db:1 db2:1");
+    assert_eq!(world.files(), "a:2 db2:1 db:1");
     assert!(world.volume().is_unchanged());
 }
 
