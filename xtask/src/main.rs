@@ -61,7 +61,7 @@ enum Task {
     Test {
         /// Part to run [default: unit tests, ten simulator seeds, packet tests and main scenarios]
         part: Option<Part>,
-        /// Run only tests whose name contains this text
+        /// Run only tests whose name contains this text, or one of several with commas between them
         filter: Option<String>,
         /// How long the part `search` runs
         #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=10_000))]

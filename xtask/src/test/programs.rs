@@ -61,9 +61,12 @@ impl Program {
             .dir(&self.folder)
     }
 
-    /// The names of this program's tests. If there is a filter, only the names that contain it.
+    /// The names of this program's tests. If there is a filter, only the names that match it.
     pub fn tests(&self, filter: Option<&str>) -> Result<Vec<String>> {
-        let list = Cmd::new(&self.file).arg("--list").args(filter).ok()?;
+        let list = Cmd::new(&self.file)
+            .arg("--list")
+            .args(texts(filter))
+            .ok()?;
         let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
         Ok(names.map(str::to_owned).collect())
     }
@@ -88,4 +91,9 @@ fn collect(cargo: Cmd) -> Result<Vec<Program>> {
         .follow(|line| programs.extend(Program::of_message(line)))?;
     ensure!(status == 0, "the tests do not build");
     Ok(programs)
+}
+
+/// The parts of a filter. A test matches it if its name contains one of them.
+pub fn texts(filter: Option<&str>) -> impl Iterator<Item = &str> {
+    filter.into_iter().flat_map(|filter| filter.split(','))
 }

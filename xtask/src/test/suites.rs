@@ -97,7 +97,10 @@ fn run_program(
 ) -> Result<bool> {
     on_line(&format!("-- {}", program.name));
     let skipped = missing_tools().flat_map(|(_, tests)| ["--skip", tests]);
-    let cmd = program.cmd(starter).args(skipped).args(filter);
+    let cmd = program
+        .cmd(starter)
+        .args(skipped)
+        .args(programs::texts(filter));
     Ok(cmd.limit(secs(5400)).follow(on_line)? == 0)
 }
 
