@@ -16,7 +16,7 @@ use super::env_files::read_variables;
 use super::options::Purpose;
 use super::prepare::Prepared;
 use super::task::until;
-use crate::args::{ComposeRun, ComposeUp, ProjectFlags};
+use crate::args::{ComposeRun, ComposeUp, Process, ProjectFlags};
 use crate::client::{self, Client, Host, credentials, segment};
 use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::data::copy_back::CopyBack;
