@@ -285,7 +285,12 @@ fn stack_keeps_its_networks_and_gets_no_record() {
     world.settle();
     files.network = Files::new("10.72.0.0/24", "old").network;
     files.secret = "new";
-    files.deploy(&mut world);
+    world.submit(files.request(&world)).unwrap();
+    world.settle();
+    // As in Swarm, the update of `db` lasts until its new task has been monitored.
+    assert_eq!(running(&world, "web"), "10.71 old");
+    world.wait(10);
+    world.settle();
     assert_eq!(running(&world, "web"), "10.71 new");
     assert!(world.bench.state.stack_by_name(SHOP).is_none());
     assert_eq!(world.bench.state.history(SHOP).count(), 0);
