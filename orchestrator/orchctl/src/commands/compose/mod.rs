@@ -69,6 +69,21 @@ pub async fn run(endpoint: Result<Endpoint, client::Error>, args: Compose) -> Re
     }
 }
 
+/// Replaces the service of an `exec` by the task in which it runs.
+async fn aim_at_task(
+    cluster: &Cluster,
+    flags: &ProjectFlags,
+    process: &mut Process,
+    index: Option<u64>,
+) -> Result<()> {
+    let target = Target::find(flags, &[], false)?;
+    target.assign(&mut process.env)?;
+    let service = &process.words[0];
+    lifecycle::warn_of_stale_files(cluster, flags, &target, Some(service)).await;
+    process.words[0] = one_offs::task_for_exec(cluster, &target.project, service, index).await?;
+    Ok(())
+}
+
 /// Runs a command that also works without the project's files.
 async fn on_deployed(
     cluster: &Cluster,
@@ -79,12 +94,8 @@ async fn on_deployed(
     let project = || target(&[]).map(|target| target.project);
     match command {
         DeployedCommand::Ps(args) => {
-            inspect::ps(
-                cluster,
-                cluster.shown(&target(&args.services)?).await?,
-                &args,
-            )
-            .await
+            let services = cluster.shown(&target(&args.services)?).await?;
+            inspect::ps(cluster, services, &args).await
         }
         DeployedCommand::Images(args) => {
             let services = cluster.shown(&target(&args.services)?).await?;
@@ -98,11 +109,7 @@ async fn on_deployed(
             privileged,
             mut process,
         } => {
-            let target = target(&[])?;
-            target.assign(&mut process.env)?;
-            lifecycle::warn_of_stale_files(cluster, flags, &target, Some(&process.words[0])).await;
-            let task = one_offs::task_for_exec(cluster, &target.project, &process.words[0], index);
-            process.words[0] = task.await?;
+            aim_at_task(cluster, flags, &mut process, index).await?;
             let exec = Exec {
                 detach,
                 privileged,
@@ -137,14 +144,8 @@ async fn on_deployed(
             no_deps,
             services,
         } => {
-            lifecycle::restart(
-                cluster,
-                flags,
-                &target(&services)?,
-                no_deps,
-                timeout.timeout,
-            )
-            .await
+            let target = target(&services)?;
+            lifecycle::restart(cluster, flags, &target, no_deps, timeout.timeout).await
         }
         DeployedCommand::Scale { no_deps, scales } => {
             let named = Vec::from_iter(scales.iter().map(|scale| scale.service.clone()));

@@ -23,8 +23,8 @@ pub struct Draft<'a> {
     pub ended_imports: &'a Names,
     pub branch: Option<&'a BranchRequest>,
     pub home: Option<&'a Node>,
-    /// For `run`: the name in the cluster of its service. That is checked, and its volumes get their
-    /// data, but only its dependencies are deployed.
+    /// For `run`: the name in the cluster of its service. That is checked, and its volumes get
+    /// their data, but only its dependencies are deployed.
     pub one_off: Option<&'a str>,
 }
 

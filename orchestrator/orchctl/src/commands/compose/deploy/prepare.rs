@@ -36,7 +36,6 @@ use crate::commands::{fail_with, image, warn};
 use crate::model::{Node, Service};
 use crate::output;
 use crate::project::directory::{Mode, shown};
-use crate::project::remembered::StoredFlags;
 use crate::project::{Exposure, PinnedImage, Plan, Project, data_apart};
 use crate::stack::Stack;
 
@@ -106,11 +105,8 @@ impl<'a> Survey<'a> {
         let existing_volumes = deployed.volumes.len();
         let branch =
             branch::prepare(&cluster.client, args, &stored, project, &mut deployed).await?;
-        let flagged = project.stored_flags(&stored.record);
-        project.set_protection_flags(&args.protection, &flagged, &stored.record.former_settings);
-        project.keep_permissions(&deployed.services);
+        problems.extend(apply_settings(cluster, project, args, &stored, &deployed).await?);
         problems.extend(deployed.missing_volumes(project));
-        problems.extend(adapt_to_cluster(cluster, project, args, &flagged).await?);
         let orphans = Orphans::find(tool, project, &deployed, orphan_handling(args, purpose))?;
         if problems.note(files::nest(project, &deployed)).is_some() {
             // Neither `restart` nor `run -v` takes a mount away.
@@ -123,10 +119,7 @@ impl<'a> Survey<'a> {
         }
         warn(&problems.note(project.check(selected)).unwrap_or_default());
         let directories = project.directories_of(selected);
-        let intent = match args.force_recreate || purpose == Purpose::Restart {
-            true => Intent::Replace,
-            false => Intent::Deploy,
-        };
+        let intent = intent(args, purpose);
         let (both, request) = ((&*project, &deployed), (&args.sync[..], intent));
         let mut files = Files::read(&cluster.client, both, &directories, request).await?;
         deployed.volumes.truncate(existing_volumes);
@@ -137,9 +130,8 @@ impl<'a> Survey<'a> {
         let adopted = problems.note(adopted.await).unwrap_or_default();
         let mut plan = first_plan(project, (&deployed, &files), adopted, &renewed);
         plan.generations = generations(project, &stored, &renewed);
-        let home = problems
-            .note(choose_home(cluster, project, &stored, &mut plan).await)
-            .flatten();
+        let home = choose_home(cluster, project, &stored, &mut plan).await;
+        let home = problems.note(home).flatten();
         let stack = read_valid_part(project, &plan, selected, problems);
         let images = Images::new(cluster, &project.name, wishes(args, purpose)).await?;
         let mut survey = Self {
@@ -158,14 +150,11 @@ impl<'a> Survey<'a> {
         if purpose != Purpose::Restart {
             problems.note(tool.check_env_files(selected));
             if let Some(stack) = stack.map(check::without_images) {
-                survey
-                    .check(cluster, purpose, project, stack, problems)
-                    .await?;
+                let check = survey.check(cluster, purpose, project, stack, problems);
+                check.await?;
             }
-            let refusals = survey
-                .images
-                .refusals(project, selected, &survey.deployed.services);
-            problems.extend(refusals.await?);
+            let (images, services) = (&survey.images, &survey.deployed.services);
+            problems.extend(images.refusals(project, selected, services).await?);
         }
         Ok(survey)
     }
@@ -392,13 +381,26 @@ fn generations(
     project.services.keys().filter_map(generation).collect()
 }
 
-/// Chooses ports, and applies the flags of a branch. Returns the refusals for its images.
-async fn adapt_to_cluster(
+fn intent(args: &ComposeUp, purpose: Purpose) -> Intent {
+    if args.force_recreate || purpose == Purpose::Restart {
+        Intent::Replace
+    } else {
+        Intent::Deploy
+    }
+}
+
+/// Applies the flags of this command and of earlier ones, and chooses ports. Returns the refusals
+/// for the images of a branch.
+async fn apply_settings(
     cluster: &Cluster,
     project: &mut Project,
     args: &ComposeUp,
-    flagged: &StoredFlags,
+    stored: &StoredProject,
+    deployed: &Deployed,
 ) -> Result<Vec<String>> {
+    let flagged = &project.stored_flags(&stored.record);
+    project.set_protection_flags(&args.protection, flagged, &stored.record.former_settings);
+    project.keep_permissions(&deployed.services);
     if project.has_port_ranges() {
         let services: Vec<Service> = cluster.client.get("/services").json().await?;
         let specs = services.into_iter().map(|service| service.spec);
