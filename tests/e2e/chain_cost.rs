@@ -14,7 +14,7 @@ fn chain_is_measured() -> Result<()> {
         let project = Project::copy(manager, "tests/e2e/compose/projects/lasting")?;
         let pid = manager.pid(Daemon::Orchd).context("no daemon")?;
         let ticks = || -> Result<u64> {
-            let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+            let stat = std::fs::read_to_string(manager.path(&format!("/proc/{pid}/stat"))?)?;
             let fields = Vec::from_iter(stat.split(' '));
             Ok(fields[13].parse::<u64>()? + fields[14].parse::<u64>()?)
         };
