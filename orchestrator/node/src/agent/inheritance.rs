@@ -37,7 +37,8 @@ pub(super) fn bequest(id: &TaskId, jobs: &BTreeMap<TaskId, Job>) -> Bequest {
     let Some(origin) = heir.and_then(|job| job.task.as_ref()?.container_origin.as_ref()) else {
         return Bequest::Nothing;
     };
-    let is_donor = |task: &Task| task.id != *id && task.origin() == origin && !task.is_wanted();
+    // A task whose connections drain still counts as wanted here.
+    let is_donor = |task: &Task| task.id != *id && task.origin() == origin;
     let donors = jobs
         .values()
         .filter(|job| job.task.as_ref().is_some_and(is_donor));
@@ -140,7 +141,25 @@ impl Heirs {
 mod tests {
     use orch_core::tasks::agent::{Container, Exit};
 
+    use orch_core::objects::SlotId;
+    use orch_core::tasks::task_state::TaskState;
+
     use super::*;
+    use crate::fixture::task_in;
+
+    #[test]
+    fn heir_waits_for_a_task_that_still_drains_its_connections() {
+        let [old, mut new] = [1, 2].map(|id| task_in(SlotId::Number(1), id, Default::default()));
+        new.container_origin = Some(old.id.clone());
+        let mut jobs = BTreeMap::from([&old, &new].map(|task| {
+            let mut job = Job::new(None);
+            job.assign(task);
+            (task.id.clone(), job)
+        }));
+        assert_eq!(bequest(&new.id, &jobs), Bequest::Pending);
+        jobs.get_mut(&old.id).unwrap().status.state = TaskState::Shutdown;
+        assert_eq!(bequest(&new.id, &jobs), Bequest::Nothing);
+    }
 
     #[test]
     fn inherited_container_counts_as_new_until_it_starts_again() {

@@ -21,7 +21,7 @@ await "run 4" plain_logs app | sort | uniq -d
 compose up -d --force-recreate app
 starts app 1
 
-for _ in 1 2; do $COMPOSE up --no-log-prefix script </dev/null | grep -o 'script [0-9]'; done
+for _ in 1 2; do $COMPOSE up script </dev/null | grep -o 'script [0-9]'; done
 
 flushes "with its own grace period"
 compose stop -t 30 db; compose start db; flushes stop
