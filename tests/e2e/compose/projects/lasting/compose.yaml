@@ -21,6 +21,7 @@ services:
   agent:
     <<: *idle
     deploy: {mode: global}
+    profiles: [global]
   db:
     image: busybox:1.35
     command: sh -c 'trap "sleep 3; echo flushed >>/data/log; exit" TERM; touch /data/log; sleep 1d & wait'

@@ -2,6 +2,7 @@
 starts() { echo "$1 has started $(await $2 inside $1 grep -c . /starts 2>/dev/null) times"; }
 flushes() { echo "$1: $(inside db grep -c . /data/log || true)"; }
 
+export COMPOSE_PROFILES=global
 compose up -d
 starts app 1
 compose restart app
@@ -28,5 +29,5 @@ compose stop -t 30 db; compose start db; flushes stop
 compose restart -t 30 db; flushes restart
 compose up -d -t 30 --force-recreate db; flushes up
 compose kill db; compose start db; flushes kill
-compose --profile script down -t 30; compose up -d db; flushes down
+compose --profile script --profile global down -t 30; compose up -d db; flushes down
 compose down -v
