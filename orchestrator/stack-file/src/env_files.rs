@@ -292,6 +292,6 @@ mod tests {
         let double = |level: usize| format!("X{}=$X{level}$X{level}\n", level + 1);
         let text: String = (0..60).map(double).collect();
         let error = read(&format!("X0=a\n{text}")).unwrap_err();
-        assert!(error.contains("in the value of X2"), "{error}");
+        assert!(error.contains("more than 64 MiB with X26"), "{error}");
     }
 }

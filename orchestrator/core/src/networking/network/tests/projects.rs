@@ -4,6 +4,7 @@ use orch_project::branch::{Branch, Egress};
 use orch_project::labels::PROJECT;
 
 use super::*;
+use crate::cluster::consensus::Group;
 use crate::networking::network::{CommonNetwork, common};
 use crate::objects::options::policy::ONLY;
 use crate::objects::token::STACK;
@@ -244,10 +245,11 @@ fn service_that_is_switched_off_or_removed_does_not_hide_a_shared_one() {
         scene.vips(&other_redis, &shared)
     );
     for id in [&mq, &api] {
-        scene
+        let command = control::Command::RemoveService(id.clone());
+        let run = scene
             .bench
-            .write(|tx| control::remove_service(tx, id))
-            .unwrap();
+            .write(|tx| control::run(tx, command, &Group::default()));
+        run.unwrap();
     }
     for name in ["mq", "mq.shared"] {
         assert_eq!(scene.resolve(&web, name), scene.vips(&other_mq, &shared));
