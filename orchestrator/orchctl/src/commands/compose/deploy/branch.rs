@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use orch_api_types::orch::NodeVolume;
+use orch_common::labels::http::PREFIX;
 use orch_project::branch::{BranchRequest, Egress};
 
 use crate::args::{ComposeUp, DataFrom};
@@ -14,6 +15,7 @@ use crate::commands::compose::stored::StoredProject;
 use crate::commands::volume::await_copy;
 use crate::output;
 use crate::project::Project;
+use crate::stack::Stack;
 
 /// The request that follows from the flags and the stored settings. `None` for an ordinary project.
 fn request(
@@ -69,6 +71,20 @@ pub async fn prepare(
     volumes.retain(|volume| deployed.volumes.iter().all(|own| own.name != volume.name));
     deployed.volumes.extend(volumes);
     Ok(Some(request))
+}
+
+/// A stack for the check of rights. The leader checks a branch's routes after it has removed those
+/// of the source.
+pub fn for_rights(mut stack: Stack, request: Option<&BranchRequest>) -> Stack {
+    if request.is_some_and(|request| request.source.is_some()) {
+        for service in &mut stack.services {
+            service
+                .spec
+                .labels
+                .retain(|key, _| !key.starts_with(PREFIX) && !key.starts_with("traefik."));
+        }
+    }
+    stack
 }
 
 /// Says what a deployment has copied. It waits for the copies that no task has waited for, such as

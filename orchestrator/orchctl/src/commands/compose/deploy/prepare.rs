@@ -171,7 +171,8 @@ impl<'a> Survey<'a> {
         let unexposed = stack.clone();
         self.internal_networks = check::internal_networks(&cluster.client, &stack).await?;
         exposure(&self.stored, &self.internal_networks).apply(project, &mut stack);
-        let rights = check::rights(cluster, project, &stack, &self.images).await;
+        let unrouted = branch::for_rights(stack.clone(), self.branch.as_ref());
+        let rights = check::rights(cluster, project, &unrouted, &self.images).await;
         if problems.note(rights).is_none() {
             return Ok(());
         }
