@@ -68,6 +68,11 @@ pub async fn compare(
     body: Body,
 ) -> Result<Json<Comparison>, ApiError> {
     let (manager, volume) = (api.manager()?, params.text("volume"));
+    if volume.is_empty() {
+        return Err(ApiError::bad_request(
+            "name the volume to compare in the parameter \"volume\"",
+        ));
+    }
     caller
         .actor()
         .authorize_volume(&manager.state(), &stack, volume)?;
