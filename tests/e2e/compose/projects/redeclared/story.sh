@@ -22,6 +22,7 @@ write 'internal: true, ipam: {config: [{subnet: 10.77.0.0/24}]}' "$(directory ne
 for flag in -d --dry-run; do
     refused up $flag
     said 'volumes.data: volume redeclared_data on node n1 differs in driver_opts.device,'
+    said 'x-orch: {moved: {data-2: data-2}}'
 done
 shows redeclared_default '{{.Internal}}' false
 refused run --rm a true
@@ -33,6 +34,7 @@ compose run --rm a ls /data/old
 # The hints work.
 volume="name: redeclared_data-2, $(directory new)"
 write 'name: redeclared_default-2, internal: true' "$volume"
+echo 'x-orch: {moved: {data-2: data-2}}' >>compose.yaml
 compose up -d
 inside a ls /data/new
 shows redeclared_default-2 '{{.Internal}}' true

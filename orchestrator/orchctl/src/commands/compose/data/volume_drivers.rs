@@ -43,10 +43,12 @@ pub fn conflicts(project: &Project, stack: &Stack, deployed: &Deployed) -> Resul
             ))
         });
         if let Some((NodeVolume { name, node, .. }, keys)) = conflict {
+            let prefix = format!("{}_", project.name);
+            let new = format!("{}-2", source.strip_prefix(&prefix).unwrap_or(source));
             lines.insert(format!(
                 "{}: volume {name} on node {node} differs in {keys}, and cannot be changed: \
-                 restore the setting, or give it \"name: {source}-2\" to get a new volume and \
-                 keep the old one",
+                 restore the setting, or give it \"name: {source}-2\" and add \"x-orch: {{moved: \
+                 {{{new}: {new}}}}}\" to get a new volume and keep the old one",
                 project.key_of("volumes", source)
             ));
         }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
+use hyper::StatusCode;
 use orch_api_types::orch::{PlanRequest, PlanResources, Preview};
 use orch_api_types::{Labels, ServiceSpec};
 use orch_project::Names;
@@ -11,7 +12,7 @@ use orch_project::graph::Graph;
 use orch_project::request::{Deployment, Operation, Request};
 
 use crate::args::ResolveImage;
-use crate::client::{Client, credentials, segment};
+use crate::client::{Client, Error, credentials, segment};
 use crate::commands::compose::stored::StoredProject;
 use crate::stack::{IMAGE, Stack};
 use crate::view::mode_name;
@@ -108,7 +109,15 @@ impl Submission {
     /// What it would do, or why it would be refused.
     pub async fn preview(&self, client: &Client) -> Result<Preview> {
         let call = client.post_orch(&format!("/stacks/{}/preview", segment(&self.project.name)));
-        Ok(call.body(&self.body())?.json().await?)
+        match call.body(&self.body())?.json().await {
+            // These lines are listed together with the client's own.
+            Err(Error::Daemon {
+                status: StatusCode::BAD_REQUEST,
+                message,
+                ..
+            }) => bail!(message),
+            preview => Ok(preview?),
+        }
     }
 
     pub(super) fn body(&self) -> PlanRequest<&ServiceSpec> {
