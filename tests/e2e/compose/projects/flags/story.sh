@@ -12,12 +12,12 @@ $COMPOSE config --no-interpolate | grep -c 'VERSION:-1'
 
 echo "--no-recreate only scales"
 (export VERSION=2; compose up -d --no-recreate --scale a=2)
-inside --index 1 a printenv VERSION
+inside --index 1 a sh -c 'echo $VERSION'
 $COMPOSE ps -q a | wc -l
 
 echo "One-off tasks"
 printf 'A=file\nB="file b"\n' >vars
-$COMPOSE run --rm -T --env-from-file vars -e A=flag tool printenv A B </dev/null
+$COMPOSE run --rm -T --env-from-file vars -e A=flag tool sh -c 'echo $A, $B' </dev/null
 compose run -d --rm tool true
 compose run -d --rm tool sh -c 'until [ -e /end ]; do sleep 0.1; done; sleep 1'
 one_offs() { $COMPOSE --profile tool ps -a --format '{{.Name}}' | grep -c -- -run- || true; }
