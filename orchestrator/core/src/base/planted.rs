@@ -1,6 +1,6 @@
-//! Deliberate faults, to test whether the simulator finds them.
+//! Deliberate faults, to test whether the simulator and the model of Compose find them.
 //!
-//! A build without the feature `planted` has none of them: [`is`] is a constant there.
+//! Only tests and builds with the feature `planted` have them. Elsewhere, [`is`] is a constant.
 
 /// A fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,10 +98,16 @@ pub enum Fault {
     CommitCloneToSource,
     /// A task gets a node although its volume has yet to be copied.
     StartBeforeClone,
+    /// The alias of a link holds for all services of its project.
+    ShareLinks,
+    /// Tasks get their usual grace period, whatever timeout a command has.
+    IgnoreTimeout,
+    /// The tasks of a global service go on after `stop`.
+    KeepGlobalTasks,
 }
 
 impl Fault {
-    /// All of them.
+    /// Those that the simulator must find.
     pub const ALL: [Self; 46] = [
         Self::AnswerBeforeSync,
         Self::DecideTooEarly,
@@ -152,7 +158,7 @@ impl Fault {
     ];
 }
 
-#[cfg(feature = "planted")]
+#[cfg(any(test, feature = "planted"))]
 mod chosen {
     use std::cell::Cell;
 
@@ -173,11 +179,11 @@ mod chosen {
     }
 }
 
-#[cfg(feature = "planted")]
+#[cfg(any(test, feature = "planted"))]
 pub use chosen::{is, plant};
 
 /// Whether this fault is active, which it never is.
-#[cfg(not(feature = "planted"))]
+#[cfg(not(any(test, feature = "planted")))]
 pub const fn is(_: Fault) -> bool {
     false
 }

@@ -52,6 +52,7 @@ pub use view::{service_view, step_view};
 use std::sync::Arc;
 
 use crate::base::alarm::{Alarm, Alarms, Clockwork};
+use crate::base::planted::{self, Fault};
 use crate::base::scope::Scope;
 use crate::objects::{Service, Task};
 use crate::store::Tx;
@@ -79,7 +80,8 @@ pub(crate) fn run(tx: &mut Tx<'_>, scope: &Scope, clockwork: Clockwork, alarms: 
         let service = canary::review(tx, service, &mut canaries, &mut slots, alarm);
         slots.record_volumes(tx);
         stopped::keep_tasks(tx, &service, &mut slots);
-        if service.is_stopped {
+        let is_spared = planted::is(Fault::KeepGlobalTasks) && service.spec.replicas().is_none();
+        if service.is_stopped && !is_spared {
             stopped::remove_tasks(tx, &mut slots);
             stopped::remove_tasks(tx, &mut canaries);
         }

@@ -7,6 +7,7 @@ use orch_project::readiness::{Goal, Readiness, TaskView};
 use orch_project::watch::Watch;
 
 use super::{Begun, Executor, running_spec, update};
+use crate::base::planted::{self, Fault};
 use crate::control::services::stopped;
 use crate::control::{Command, ControlError, update_service};
 use crate::objects::{Service, ServiceSpec, StackPlan, Task};
@@ -69,6 +70,7 @@ impl Executor<'_, '_> {
 /// keeps the time that it has got, unless this command has its own. The orchestrator takes the
 /// timeout back from those that stay.
 pub(super) fn impose_grace(tx: &mut Tx<'_>, service: &Service, grace: Option<Grace>) {
+    let grace = grace.filter(|_| !planted::is(Fault::IgnoreTimeout));
     let concerned = tx.tasks_of(Some(&service.id)).filter(|task| {
         task.grace != grace
             && !task.status.state.is_terminal()

@@ -10,6 +10,7 @@ use super::links::{SEPARATOR, names_key, with_links};
 use super::names::Audience;
 use super::{View, serving_tasks};
 use crate::base::ids::NetworkId;
+use crate::base::planted::{self, Fault};
 use crate::base::scope::Unit;
 use crate::networking::network::{DesiredNetwork, Names};
 use crate::objects::task::TaskOwner;
@@ -64,6 +65,9 @@ pub(super) fn set(out: &mut DesiredNetwork, state: &State, project: &str) {
         for spec in specs.chain([&service.spec.task]) {
             let entry = wanted.entry(names_key(project, spec));
             entry.or_insert_with(|| with_links(&view, &names, spec));
+            if planted::is(Fault::ShareLinks) && names_key(project, spec) != project {
+                wanted.insert(project.to_owned(), with_links(&view, &names, spec));
+            }
         }
     }
     wanted.retain(|_, names| !names.is_empty());

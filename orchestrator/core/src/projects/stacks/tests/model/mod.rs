@@ -9,7 +9,9 @@ mod nodes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use proptest::test_runner::{RngSeed, TestError, TestRunner};
 
+use crate::base::planted::{self, Fault};
 use client::Cluster;
 use expected::Expected;
 
@@ -202,5 +204,33 @@ proptest! {
         events in prop::collection::vec(event(), 1..40),
     ) {
         play(Files { has_fixed_name, ..Files::default() }, &events);
+    }
+}
+
+#[test]
+fn model_finds_planted_faults() {
+    for fault in [
+        Fault::ShareLinks,
+        Fault::IgnoreTimeout,
+        Fault::KeepGlobalTasks,
+    ] {
+        let mut runner = TestRunner::new(ProptestConfig {
+            cases: 24,
+            max_shrink_iters: 0,
+            failure_persistence: None,
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        });
+        planted::plant(Some(fault));
+        let outcome = runner.run(&prop::collection::vec(event(), 1..40), |events| {
+            play(Files::default(), &events);
+            Ok(())
+        });
+        planted::plant(None);
+        let Err(TestError::Fail(_, events)) = outcome else {
+            panic!("the model has not found {fault:?}");
+        };
+        // The fault is the cause, and not these events.
+        play(Files::default(), &events);
     }
 }
