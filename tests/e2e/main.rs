@@ -5,7 +5,6 @@
 
 mod adopting;
 mod bad_input;
-mod chain_cost;
 mod cluster;
 mod command_lines;
 mod compose;
