@@ -5,7 +5,7 @@ use std::time::Duration;
 use orch_common::Cause;
 
 use crate::Names;
-use crate::plan::{Action, Effect, Plan, Reached};
+use crate::plan::{Action, Effect, Grace, Plan, Reached};
 use crate::readiness::{
     Baseline, Failure, Goal, Readiness, ServiceView, TaskView, Wait, WaitKind, judge,
 };
@@ -69,8 +69,9 @@ impl Watch {
         let goal = if is_held { Goal::Ready } else { goal };
         // A job that exists twice would do its work twice.
         let may_run_twice = plan.recreates(index) && !service.tasks.iter().all(TaskView::has_ended);
-        // A service that is recreated must not stay removed.
+        // A service that is recreated must not stay removed, and `kill` runs no hooks.
         if !plan.recreates(index)
+            && plan.grace != Some(Grace::Kill)
             && let Some(failure) = self.failed_hook(&service, &plan.baseline(index), goal)
         {
             plan.end(index, Err(failure));

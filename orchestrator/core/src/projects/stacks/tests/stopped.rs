@@ -202,9 +202,14 @@ fn timeout_replaces_the_grace_period_and_the_deadline_until_kill_cuts_it_short()
     while world.lead() {}
     assert!(!world.plan(&plan).has_ended());
 
+    let mut stopping = Task::clone(&task(&world));
+    stopping.status.cause = Some(crate::objects::Cause::PreStopFailed);
+    world.bench.change(|tx| tx.put(stopping));
     let kill = world.request(Operation::Kill(names(&["db"])), Graph::default());
-    world.submit(kill).unwrap();
+    let kill = world.submit(kill).unwrap();
     assert!(task(&world).is_killed());
+    world.settle();
+    assert!(!world.plan(&kill).has_failed(), "the hook was not its own");
 }
 
 #[test]
