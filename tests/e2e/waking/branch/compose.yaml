@@ -26,5 +26,5 @@ services:
   # Exits on request, and has no restart policy.
   fragile:
     <<: *busybox
-    command: sh -c 'httpd -h /etc; until test -e /crash; do sleep 1; done; exit 3'
+    command: sh -c 'httpd -h /etc; until test -e /crash; do sleep 1; done; rm /crash; exit 3'
     ports: ["8082:80"]
