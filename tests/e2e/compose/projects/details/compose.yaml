@@ -5,7 +5,7 @@ x-base: &base
 services:
   w:
     build: .
-    command: sh -c 'mkdir /web && hostname >/web/name && exec httpd -f -h /web'
+    command: sh -c 'mkdir -p /web && hostname >/web/name && exec httpd -f -h /web'
     scale: 2
     volumes: ["/scratch"]
   issuer:

@@ -1,7 +1,7 @@
 x-base: &base
   image: busybox:1.35
   stop_signal: SIGKILL
-  command: sh -c 'mkdir /web && echo $$NAME >/web/index.html && exec httpd -f -h /web'
+  command: sh -c 'mkdir -p /web && echo $$NAME >/web/index.html && exec httpd -f -h /web'
 
 services:
   app:
