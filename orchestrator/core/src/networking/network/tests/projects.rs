@@ -58,6 +58,13 @@ impl Scene {
         let list = resolver.search_list();
         let mut searched = list.networks.iter();
         let usual = searched.find_map(|vni| desired.names.get(&(*vni, name.to_owned())));
+        // The programs then try the name without that of a network at its end.
+        let usual = usual.or_else(|| {
+            list.networks.iter().find_map(|vni| {
+                let short = name.strip_suffix(&format!(".{}", desired.networks[vni].name))?;
+                desired.names.get(&(*vni, short.to_owned()))
+            })
+        });
         assert_eq!(list.exceptions.get(name).copied().or(usual), Some(found));
         found.clone()
     }
