@@ -101,7 +101,7 @@ impl Project {
             .filter(|_| self.host.kind() == Kind::Thin);
         Ok(variables
             .fold(shell, |shell, (name, value)| shell.env(name, value))
-            .limit(secs(300)))
+            .limit(secs(600)))
     }
 }
 
