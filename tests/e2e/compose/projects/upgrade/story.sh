@@ -20,6 +20,8 @@ running
 $COMPOSE exec -u root db cat /data/rows </dev/null >dump
 compose rm --force --stop db
 echo DB_VOLUME=new >>.env
+# orchd gives a service other data only if the file says so.
+echo 'x-orch: {moved: {new: new}}' >>compose.yaml
 compose up db -d --wait
 $COMPOSE exec -T db sh -c 'cat >>/data/rows' <dump
 compose up --wait

@@ -7,13 +7,15 @@ use std::net::IpAddr;
 use anyhow::{Result, anyhow};
 use orch_api_types::orch::Refusal;
 use orch_api_types::{NetworkRequest, ServiceSpec};
+use orch_common::labels::volumes::REPOSITORY;
 use orch_content::Digest;
 use orch_project::Names;
 use orch_project::plan::Kind;
 use orch_project::request::Deployment;
+use serde::de::IgnoredAny;
 
 use super::draft::Draft;
-use crate::client::Client;
+use crate::client::{Client, segment};
 use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::images::Images;
 use crate::commands::ports;
@@ -111,6 +113,7 @@ pub async fn run(client: &Client, draft: &Draft<'_>) -> Result<Findings> {
                 .map(|(port, _)| format!("services.{name}.ports: port {port} is published twice")),
         );
     }
+    refusals.extend(missing_repositories(client, draft).await?);
     let submission = draft.submission(Deployment::default())?;
     let preview = submission.preview(client).await?;
     refusals.extend(preview.refusals.iter().map(|it| with_key(project, it)));
@@ -118,6 +121,38 @@ pub async fn run(client: &Client, draft: &Draft<'_>) -> Result<Findings> {
         refusals,
         internal_networks: preview.internal_networks,
     })
+}
+
+/// The new backup repositories that have no secret. The leader names one only if nothing else is
+/// wrong with its service.
+async fn missing_repositories(client: &Client, draft: &Draft<'_>) -> Result<Vec<String>> {
+    let mut names = BTreeSet::new();
+    for service in &draft.stack.services {
+        let deployed = draft.stored.services.get(&service.name);
+        let former = deployed.and_then(|deployed| deployed.spec.labels.get(REPOSITORY));
+        let wanted = service.spec.labels.get(REPOSITORY);
+        if wanted != former {
+            names.extend(wanted.map(|name| name.trim()));
+        }
+    }
+    names.retain(|name| !draft.stack.secrets.iter().any(|own| own.name == *name));
+    // A deployer cannot see every secret.
+    if names.is_empty() || rights::limited_caller(client).await.is_some() {
+        return Ok(Vec::new());
+    }
+    let mut refusals = Vec::new();
+    for name in names {
+        let path = format!("/secrets/{}", segment(name));
+        match client.get(&path).json::<IgnoredAny>().await {
+            Ok(_) => {}
+            Err(error) if error.is_not_found() => refusals.push(format!(
+                "secret {name}, which describes the backup repository, does not exist: run \
+                 \"orchctl secret create {name} FILE\""
+            )),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(refusals)
 }
 
 /// Begins a refusal with the key of its object in the files.
