@@ -146,8 +146,8 @@ impl Scene<'_> {
         lab::start(self.worker, Daemon::Engine)?;
         self.await_tunnel("n2")?;
         ensure!(
-            self.containers("app")? != old,
-            "the sidecar was not replaced"
+            self.containers("app")? == old,
+            "the sidecar has lost its container"
         );
         Ok(())
     }
