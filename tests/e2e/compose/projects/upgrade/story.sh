@@ -21,7 +21,7 @@ $COMPOSE exec -u root db cat /data/rows </dev/null >dump
 compose rm --force --stop db
 echo DB_VOLUME=new >>.env
 # orchd gives a service other data only if the file says so.
-echo 'x-orch: {moved: {new: new}}' >>compose.yaml
+echo 'x-orch: {moved: {new: new}}' >>docker-compose.yml
 compose up db -d --wait
 $COMPOSE exec -T db sh -c 'cat >>/data/rows' <dump
 compose up --wait
