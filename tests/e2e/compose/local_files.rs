@@ -84,6 +84,41 @@ fn edits_arrive_beside_writes_and_every_command_names_what_does_not() -> Result<
 }
 
 #[test]
+fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> Result<()> {
+    in_lab(Options::swarm(1), |stage| {
+        let host = stage.host(1)?;
+        let project = project(host, "edits")?;
+        let script = r#"exec </dev/null
+            export COMPOSE_FILE=docker-compose.yml:worker.yml
+            inside() { orchctl compose exec -T "$@" 2>/dev/null; }
+            show() {
+                echo "$1: $(inside app cat /config/a/b /config/c | xargs)," \
+                    "$(inside worker cat /work/a/b /work/c | xargs), $(inside worker cat /part/b)."
+            }
+            mkdir -p config/a static; echo 1 | tee config/a/b config/c >static/page
+            orchctl compose up -d
+            echo 2 >config/a/b; orchctl compose up -d app; show second
+            inside worker sh -c 'echo lost >/work/a/b' || echo "a pin is read-only"
+            inside worker sh -c 'echo shared >/work/a/upload'; inside app cat /config/a/upload
+            echo 3 | tee config/a/b >config/c; orchctl compose up -d app; show third
+            orchctl compose rollback 1; show back
+            inside worker sh -c ': >>/work/c' && echo "no pin is left"
+            orchctl compose up -d; show all"#;
+        let said = stage.typed(host, &project, script)?;
+        let versions = [
+            "second: 2 1, 1 1, 1.",
+            "third: 3 3, 1 1, 1.",
+            "back: 1 1, 1 1, 1.",
+        ];
+        contains(&said, &versions)?;
+        contains(
+            &said,
+            &["is read-only", "shared", "no pin", "all: 3 3, 3 3, 3."],
+        )
+    })
+}
+
+#[test]
 fn run_before_the_first_up_prints_the_command_that_fetches_its_files() -> Result<()> {
     in_lab(Options::swarm(1), |stage| {
         let host = stage.host(1)?;

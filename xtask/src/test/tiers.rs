@@ -22,6 +22,7 @@ pub const FEATURES: &[&str] = &[
     "compose::deployments::",
     "compose::first_write::",
     "compose::generated::first_",
+    "compose::local_files::old_tasks",
     "compose::plans::",
     "cluster::draining::start_first_drain",
     "encryption::encrypted_network_leaks",

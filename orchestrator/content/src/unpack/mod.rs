@@ -22,7 +22,7 @@ use orch_units::Digest;
 use rustix::fs::{self as sys, Mode, OFlags};
 use rustix::io::Errno;
 
-use compare::{Action, Disk, New, Steps, compare};
+use compare::{Action, Base, Disk, New, Steps, compare};
 use details::{Details, entries};
 use extract::{open_entry, open_parent};
 use record::{Files, Record, Stamp};
@@ -30,7 +30,7 @@ pub use record::{RECORD, Writes};
 use swap::Swap;
 
 use crate::at;
-use crate::manifest::{Comparison, Manifest, Role, key, parents};
+use crate::manifest::{Comparison, Manifest, Role, key, parents, path_of};
 
 /// Bounds the time that a search for new files takes.
 const MAX_SEARCHED: usize = 500_000;
@@ -164,6 +164,17 @@ impl Directory {
         wanted: &Wanted,
         archive: impl Fn() -> io::Result<R>,
     ) -> io::Result<()> {
+        self.update_with(wanted, archive, |_, install| install())
+    }
+
+    /// The same, but `around` calls the step that puts the files in place. It also gets the paths
+    /// of the shipped files that this step replaces.
+    pub fn update_with<R: Read>(
+        &self,
+        wanted: &Wanted,
+        archive: impl Fn() -> io::Result<R>,
+        around: impl FnOnce(&[PathBuf], &dyn Fn() -> io::Result<()>) -> io::Result<()>,
+    ) -> io::Result<()> {
         let swap = Swap::open(&self.0)?;
         let mut record = self.recover(&swap)?;
         if !needs(&record, wanted) {
@@ -196,7 +207,7 @@ impl Directory {
         let obsolete = prepare(&mut record, &steps);
         record.save(&self.0)?;
         swap.remove(&obsolete, &record)?;
-        swap.install(&record, is_forced)?;
+        around(&replaced(&steps), &|| swap.install(&record, is_forced))?;
         swap.finish(&record)?;
         let placed = record.settle(&self.0)?.into_iter().collect();
         conclude(&mut record, (&steps, &manifest), &placed, &details);
@@ -244,6 +255,18 @@ fn needs(record: &Record, wanted: &Wanted) -> bool {
     !record.is_complete
         || wanted.sync > record.sync
         || (record.archive != wanted.archive && wanted.update != Update::Never)
+}
+
+/// The shipped files that get another content, and that no task has changed.
+fn replaced(steps: &Steps) -> Vec<PathBuf> {
+    let replaced = steps.iter().filter(|(_, step)| {
+        let New::Listed(new) = step.new else {
+            return false;
+        };
+        let is_same = matches!(step.base, Base::Listed(old) if old.content == new.content);
+        step.action == Action::Write && step.disk == Disk::Intact && new.is_shipped() && !is_same
+    });
+    replaced.map(|(key, _)| path_of(key)).collect()
 }
 
 /// A new volume gets all files, and so does a sync, which deletes none. A forced update writes all

@@ -7,13 +7,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use orch_content::pack::SINGLE_FILE;
-use orch_content::unpack::{Update, Wanted};
+use orch_content::unpack::{Directory, Update, Wanted};
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orch_core::objects::task::ContainerSpec;
 
-use super::{Artifacts, Progress};
-use crate::engine::{EngineError, SpecError};
+use super::{Artifacts, Progress, pins};
+use crate::engine::{EngineError, LiveMount, SpecError};
 
 /// The volumes of a container that get files, with their mounts.
 fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = (&Mount, &String, Wanted)> {
@@ -118,9 +118,13 @@ impl Artifacts {
             let placing = async {
                 let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
                 let permit = self.volumes.acquire(name.clone()).await?;
+                let others = self.other_versions(&directory, name, wanted).await?;
                 self.on_disk(move |store| {
                     let _permit = permit;
-                    directory.update(&wanted, || store.open(&wanted.archive))?;
+                    let archive = || store.open(&wanted.archive);
+                    directory.update_with(&wanted, archive, |replaced, install| {
+                        pins::keep_files(&directory.0, &others, replaced, install)
+                    })?;
                     directory.expect_mount_points(&mount_points)?;
                     needed
                         .iter()
@@ -131,6 +135,27 @@ impl Artifacts {
             placing.await.map_err(failed(mount))?;
         }
         Ok(())
+    }
+
+    /// The running tasks' mounts of a volume that have other files than the `wanted` ones, if the
+    /// volume is about to get those.
+    async fn other_versions(
+        &self,
+        directory: &Directory,
+        name: &str,
+        wanted: Wanted,
+    ) -> io::Result<Vec<LiveMount>> {
+        let directory = directory.clone();
+        if !self
+            .on_disk(move |_| directory.is_outdated(&wanted))
+            .await?
+        {
+            return Ok(Vec::new());
+        }
+        let mounts = self.engine.live_mounts(name).await;
+        let mut mounts = mounts.map_err(io::Error::other)?;
+        mounts.retain(|mount| mount.archive != wanted.archive);
+        Ok(mounts)
     }
 
     async fn fetch_archive(&self, wanted: &Wanted, progress: Progress<'_>) -> io::Result<()> {

@@ -5,6 +5,7 @@
 //! | `download` | fetches blobs from a manager, which relays them from the nodes that have them |
 //! | `image` | puts a task's image into the engine |
 //! | `files` | puts a task's files into its volumes |
+//! | `pins` | lets running tasks keep the files that an update replaces |
 //! | `keeper` | keeps the assigned copies, and reports them |
 //! | `sweep` | deletes what `orch_core::tasks::agent::holdings` allows |
 
@@ -12,6 +13,7 @@ mod download;
 mod files;
 mod image;
 mod keeper;
+mod pins;
 mod sweep;
 
 use std::path::PathBuf;

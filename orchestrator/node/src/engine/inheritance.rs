@@ -26,7 +26,10 @@ pub fn task_of(name: &str, labels: &HashMap<String, String>) -> Option<TaskId> {
 }
 
 impl Engine {
-    async fn inspect(&self, id: &str) -> Result<Option<ContainerInspectResponse>, EngineError> {
+    pub(super) async fn inspect(
+        &self,
+        id: &str,
+    ) -> Result<Option<ContainerInspectResponse>, EngineError> {
         let docker = self.docker(CALL_TIMEOUT)?;
         let inspect = docker.inspect_container(id, None::<InspectContainerOptions>);
         found(inspect.await.map_err(self.error()))

@@ -57,7 +57,7 @@ pub use network::{DRIVER, EngineNetwork, NETWORK_ID_OPTION, substitute_name};
 pub(crate) use process::ExecState;
 pub use security::makes_packet_rules;
 pub use swarm::{SWARM_OPTION, SwarmContainer};
-pub use volume::{EngineVolume, VolumeUser};
+pub use volume::{EngineVolume, LiveMount, VolumeUser};
 
 /// Time limit for calls that need not take long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

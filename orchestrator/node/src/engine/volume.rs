@@ -1,11 +1,13 @@
 //! The engine's volumes.
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 
-use bollard::models::{ContainerSummaryStateEnum, Volume, VolumeCreateRequest};
+use bollard::models::{ContainerSummaryStateEnum, Mount, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions,
 };
+use orch_content::Digest;
 use orch_content::unpack::{Directory, Writes};
 use orch_core::base::ids::{NodeId, TaskId};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
@@ -51,6 +53,32 @@ pub struct VolumeUser {
     pub can_write: bool,
     /// The node and the task whose container it is.
     pub task: Option<(NodeId, TaskId)>,
+}
+
+/// A running task's mount of a volume with shipped files.
+#[derive(Debug, Clone)]
+pub struct LiveMount {
+    /// The container's first process.
+    pub pid: i64,
+    /// Its path in the container.
+    pub target: PathBuf,
+    /// The part of the volume that is there. It is empty for the whole.
+    pub subpath: PathBuf,
+    /// The version of the files that the task was started with.
+    pub archive: Digest,
+}
+
+impl LiveMount {
+    fn of(pid: i64, mount: Mount) -> Option<Self> {
+        let options = mount.volume_options?;
+        let labels = options.labels?.into_iter().collect();
+        Some(Self {
+            pid,
+            target: mount.target?.into(),
+            subpath: options.subpath.unwrap_or_default().into(),
+            archive: VolumeFiles::from_labels(&labels).ok()??.archive,
+        })
+    }
 }
 
 impl EngineVolume {
@@ -125,6 +153,24 @@ impl Engine {
         };
         let created = self.docker(CALL_TIMEOUT)?.create_volume(request).await;
         Ok(EngineVolume::of(&created.map_err(self.error())?))
+    }
+
+    /// Where running tasks have a volume with shipped files.
+    pub async fn live_mounts(&self, name: &str) -> Result<Vec<LiveMount>, EngineError> {
+        let mut live = Vec::new();
+        for user in self.volume_users(name).await? {
+            let Some(seen) = self.inspect(&user.id).await? else {
+                continue;
+            };
+            let pid = seen.state.and_then(|state| state.pid).unwrap_or_default();
+            let mounts = seen.host_config.and_then(|config| config.mounts);
+            for mount in mounts.unwrap_or_default() {
+                if mount.source.as_deref() == Some(name) {
+                    live.extend(LiveMount::of(pid, mount));
+                }
+            }
+        }
+        Ok(live)
     }
 
     /// The running containers that mount a volume, whoever has started them, except for the holder.

@@ -1,0 +1,6 @@
+services:
+  worker:
+    image: busybox:1.35
+    command: sleep 1d
+    stop_signal: SIGKILL
+    volumes: [./config:/work, ./config/a:/part]
