@@ -36,6 +36,8 @@ fn protected_project_recovers_as_planned_and_its_flags_outlive_down() -> Result<
         operator.run(&format!("{set} active; done"))?;
 
         typed("orchctl compose exec -T db sh -c 'echo page >pages/a; echo photo >uploads/a'")?;
+        // A directory joins its service's backups once its node has reported the first write.
+        operator.owner("wiki_uploads-9ba88c41")?;
         let owner = operator.owner("wiki_pages")?;
         operator.run("orchctl volume backup wiki_pages")?;
         operator.says(
