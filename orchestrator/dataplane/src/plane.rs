@@ -259,14 +259,16 @@ impl DataPlane {
         desired.peers.remove(&self.node.advertised);
         desired.down.remove(&self.node.advertised);
         self.lost.retain(|host| desired.down.contains(host));
-        let (hosts, tasks) = self.no_longer_awaited(&desired);
+        let (hosts, mut tasks) = self.no_longer_awaited(&desired);
+        tasks.extend(self.taken_from_doubtful(&desired));
         let before = self.desired.replace(desired);
         if let Some(before) = before.filter(|_| !self.is_stale && self.in_charge)
             && self.sync_keys(&before).await
             && self.sync_entries(&before).await
         {
             let is_same = self.desired.iter().all(|now| now.leased == before.leased);
-            return if is_same { Ok(()) } else { self.sync_leases() };
+            let synced = if is_same { Ok(()) } else { self.sync_leases() };
+            return synced.and(self.end_connections(hosts, tasks));
         }
         self.is_stale = true;
         let refreshed = self.refresh().await;

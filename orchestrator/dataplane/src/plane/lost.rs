@@ -68,6 +68,20 @@ impl DataPlane {
         (hosts, tasks)
     }
 
+    /// The addresses that leave a doubtful host in `next`, before [`Self::give_up`] could find them
+    /// there. Whether or not that host still runs, their connections cannot go on.
+    pub(super) fn taken_from_doubtful(&self, next: &DesiredNetwork) -> BTreeSet<(Vni, IpAddr)> {
+        let doubtful = &next.down - &self.lost;
+        if doubtful.is_empty() {
+            return BTreeSet::new();
+        }
+        let endpoints = self.desired.iter().flat_map(|known| &known.endpoints);
+        let taken = endpoints.filter(|(address, host)| {
+            doubtful.contains(host) && next.endpoints.get(*address) != Some(*host)
+        });
+        taken.map(|(address, _)| *address).collect()
+    }
+
     /// Resets the connections with these tasks, and with the processes of these hosts.
     pub(super) fn end_connections(
         &self,

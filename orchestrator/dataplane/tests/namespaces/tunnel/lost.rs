@@ -100,6 +100,39 @@ fn connections_with_direct_return_to_a_lost_host_are_reset_too() {
 }
 
 #[test]
+fn connections_to_an_address_are_reset_when_it_leaves_a_host_that_has_yet_to_be_asked() {
+    let lab = Lab::new(3);
+    let [one, two, three] = lab.hosts();
+    let (client, task) = (one.container(2), two.container(3));
+    let _server = Server::start(&task.namespace, "lost", PORT);
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &task]);
+    cluster.publish_v4(Protocol::Tcp, &[&task]).apply();
+    let waiting = [
+        ("a task", &client.namespace, task.address, PORT),
+        ("the host", &one.namespace, task.address, PORT),
+        ("a client outside", &lab.client, one.address, PUBLISHED),
+    ]
+    .map(|(label, namespace, address, port)| {
+        let stream = connect(namespace, address, port).unwrap();
+        greeting(&stream);
+        (label, stream)
+    });
+
+    // The replacement has the address, but no container yet.
+    two.namespace.ip("link set eth0 down");
+    cluster.down(two).endpoint(&task, three).apply_on(three);
+    cluster.apply_on(one);
+    let replacement = three.container(3);
+    let _server = Server::start(&replacement.namespace, "new", PORT);
+    let new = connect(&client.namespace, task.address, PORT).unwrap();
+    assert!(greeting(&new).starts_with("new "));
+    for (label, stream) in &waiting {
+        assert_reset(label, stream);
+    }
+    talk(&new, "hello");
+}
+
+#[test]
 fn connections_of_clients_on_a_lost_host_are_reset() {
     let lab = Lab::new(2);
     let [one, two] = lab.hosts();
