@@ -104,6 +104,10 @@ impl Scene<'_> {
             &format!("orchctl compose exec -T intranet {fetch}"),
             "from ",
         )?;
+        let check = self.typed("! orchctl policy check tunnel_app stranger:80")?;
+        contains(&check, &["orch.policy.to", "tunnel_vpn"])?;
+        let trace = self.typed("orchctl net trace tunnel_app stranger:80 || true")?;
+        contains(&trace, &["orch.policy.to", "tunnel_vpn"])?;
         let denied = self.typed(&format!("! {APP} {fetch}"))?;
         self.stage
             .says("the sidecar is refused", &denied, &["can't connect"])

@@ -86,9 +86,24 @@ impl State {
     }
 
     /// The task whose network namespace a sidecar's task has joined, unless that is gone.
-    pub(crate) fn network_owner(&self, task: &Task) -> Option<&Arc<Task>> {
+    pub fn network_owner(&self, task: &Task) -> Option<&Arc<Task>> {
         let name = task.spec.namespaces().network.as_ref()?;
         self.task(&task.joined.get(name)?.task)
+    }
+
+    /// The service whose addresses and policy this one has: itself, or the one at the end of its
+    /// chain of owners.
+    pub fn network_holder<'a>(&'a self, service: &'a Arc<Service>) -> &'a Arc<Service> {
+        let owner = |sidecar: &&'a Arc<Service>| {
+            let name = sidecar.spec.task.namespaces().network.as_ref()?;
+            self.owner(&sidecar.spec, name)
+        };
+        // The limit ends a circle, which the leader refuses anyway.
+        let chain = std::iter::successors(Some(service), owner);
+        chain
+            .take(self.owners_of(&service.spec).len() + 1)
+            .last()
+            .unwrap_or(service)
     }
 
     /// The services of a service's placement group, itself included; none if it has no group. A

@@ -101,7 +101,8 @@ impl End {
             });
         }
         let found = state.service_by_name(&resolve(state, stack, name));
-        let spec = &found.or_else(|| state.service_by_name(name))?.spec;
+        let found = found.or_else(|| state.service_by_name(name))?;
+        let spec = &state.network_holder(found).spec;
         let networks = state.networks_of(spec).into_iter();
         let identity = network::identity_of(&spec.name, &spec.labels);
         let project = identity.stack().filter(|_| spec.is_of_project());

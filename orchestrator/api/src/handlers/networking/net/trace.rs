@@ -427,9 +427,19 @@ fn add_cluster(cluster: &mut Cluster, state: &Store) {
 
 /// Networks and addresses of the task with this id, or of the only one whose id begins with `text`.
 fn task_addresses(state: &Store, text: &str) -> Vec<(Vni, IpAddr)> {
-    let Ok(task) = find_task(state, text) else {
+    // A sidecar's service has no name in DNS.
+    let sidecar = || {
+        let mut tasks = state.tasks_of(Some(&state.service_by_name(text)?.id));
+        tasks
+            .find(|task| task.is_wanted() && state.network_owner(task).is_some())
+            .cloned()
+    };
+    let Some(mut task) = find_task(state, text).ok().or_else(sidecar) else {
         return Vec::new();
     };
+    while let Some(owner) = state.network_owner(&task) {
+        task = owner.clone();
+    }
     let attachments = task.attachments.iter();
     let known = attachments.filter_map(|attached| {
         let vni = state.network(&attached.network)?.vni;
