@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use orch_lab::lab::projects::Project;
 use orch_lab::lab::wiring::links;
-use orch_lab::lab::{Host, Options};
+use orch_lab::lab::{Host, Kind, Options};
 use orch_lab::story::stage::{Stage, contains};
 use xtask_base::cmd::Output;
 
@@ -122,6 +122,44 @@ fn fixed_address_follows_its_task_through_a_drain_a_lost_node_and_sleep() -> Res
             &["172.29.97.77"],
         )?;
         scene.await_source()
+    })
+}
+
+#[test]
+fn fixed_address_serves_as_dns_server_under_a_policy_and_is_free_when_its_task_has_ended()
+-> Result<()> {
+    // Only there does the stand-in answer the engine while orchd is stopped.
+    let options = Options {
+        kind: Kind::Full,
+        ..Options::swarm(1)
+    };
+    in_lab_with(options, &[Fault::MissingTasks], |stage| {
+        let manager = stage.host(1)?;
+        let project = project(manager, "addresses")?;
+        let scene = Scene {
+            stage,
+            manager,
+            project,
+        };
+        scene.typed(
+            "echo 'services: {server: {restart: always}, client: {deploy: {labels:
+                {orch.policy.to: \"dns:*.example.com 25\"}}}}' >compose.override.yaml
+            orchctl compose up -d",
+        )?;
+        let lookup = "orchctl compose exec -T client nslookup -type=a mail.example.com.";
+        scene.await_output(lookup, "Address: 172.29.97.")?;
+
+        let container = scene.typed("docker ps -qf name=addresses_server")?;
+        scene.typed("systemctl stop orchd")?;
+        stage.engine(manager, &["kill", container.trim()])?;
+        scene.typed("systemctl start orchd")?;
+        scene.await_output(
+            "orchctl compose exec -T server echo serves again",
+            "serves again",
+        )?;
+        let history = scene.typed("orchctl service ps --no-trunc addresses_server")?;
+        ensure!(!history.contains("already in use"), "{history}");
+        Ok(())
     })
 }
 

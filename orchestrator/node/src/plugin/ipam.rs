@@ -67,6 +67,9 @@ impl Node {
         let (id, family) = parse_pool_id(&request.pool)
             .ok_or_else(|| PluginError::UnknownNetwork(request.pool.clone()))?;
         let network = self.network(&id)?;
+        if let Ok(wanted) = request.address.parse() {
+            self.free_if_ended(&id, wanted).await?;
+        }
         let records = self.ledger.records();
         let assignment = self.assignment.borrow().clone();
         let tasks = assignment

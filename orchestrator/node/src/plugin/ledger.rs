@@ -237,7 +237,7 @@ impl Records {
 }
 
 impl Endpoint {
-    fn has(&self, address: IpAddr) -> bool {
+    pub(super) fn has(&self, address: IpAddr) -> bool {
         let mut addresses = std::iter::once(self.address).chain(self.address_v6);
         addresses.any(|known| known.addr() == address)
     }

@@ -49,6 +49,28 @@ pub async fn remove_leftovers(node: Arc<Node>, engine: Engine) {
 }
 
 impl Node {
+    /// Frees an address whose container has run, and has ended without the engine's calls, as it
+    /// does while orchd is stopped.
+    pub(super) async fn free_if_ended(
+        &self,
+        network: &NetworkId,
+        address: IpAddr,
+    ) -> Result<(), PluginError> {
+        let mut suspects = Records::clone(&self.ledger.records());
+        suspects.leases.clear();
+        suspects.endpoints.retain(|_, endpoint| {
+            endpoint.network == *network && endpoint.has(address) && endpoint.container.is_some()
+        });
+        if suspects.endpoints.is_empty() {
+            return Ok(());
+        }
+        // Without the engine's answer, the address stays in use.
+        match self.engine.used_endpoints().await {
+            Ok(used) => self.remove_unused(&suspects, &used).await,
+            Err(_) => Ok(()),
+        }
+    }
+
     async fn remove_unused(
         &self,
         suspects: &Records,

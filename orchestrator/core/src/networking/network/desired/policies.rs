@@ -12,7 +12,7 @@ use crate::networking::network::policy::{
 use crate::networking::network::{DesiredNetwork, Frontend, Protocol};
 use crate::objects::task::{ContainerSpec, TaskOwner};
 use crate::objects::token::stack_of;
-use crate::objects::{Labels, Network, Task};
+use crate::objects::{Labels, Network, Service, Task};
 use crate::store::State;
 
 const DNS_PORT: u16 = 53;
@@ -131,12 +131,26 @@ fn compile(state: &State, labels: &Labels, mut policy: Policy, servers: &[IpAddr
     }
     let dns = [Protocol::Udp, Protocol::Tcp].map(|it| Ports::Range(it, DNS_PORT, DNS_PORT));
     if let Some(to) = &mut policy.to {
-        to.extend(servers.iter().map(|server| Rule {
-            peer: Peer::Range(IpNet::from(server.to_canonical())),
-            ports: dns.to_vec(),
-        }));
+        for server in servers.iter().map(IpAddr::to_canonical) {
+            // A range never matches a task.
+            let mut services = state.services();
+            let holder = services.find(|service| fixed_addresses(service).any(|own| own == server));
+            let holder = holder.map(|service| {
+                Peer::Service(name_in_rules(&service.spec.name, &service.spec.labels).to_owned())
+            });
+            let peers = [Peer::Range(server.into())].into_iter().chain(holder);
+            to.extend(peers.map(|peer| Rule {
+                peer,
+                ports: dns.to_vec(),
+            }));
+        }
     }
     policy
+}
+
+fn fixed_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
+    let fixed = service.endpoint.vips.iter().filter(|vip| vip.is_fixed);
+    fixed.map(|vip| vip.address.addr())
 }
 
 /// Sets or removes the policy of a network.
@@ -149,7 +163,8 @@ pub(super) fn set_network(out: &mut DesiredNetwork, state: &State, network: &Net
     }
 }
 
-/// The policies in which a name may mean another service since `before`.
+/// The policies in which a name, or the address of a DNS server, may mean another service since
+/// `before`.
 pub(super) fn with_other_names(
     desired: &DesiredNetwork,
     before: &State,
@@ -159,12 +174,21 @@ pub(super) fn with_other_names(
         !change.is_alike(|a, b| stack_of(&a.spec.labels) == stack_of(&b.spec.labels))
     });
     let names = Vec::from_iter(changed.filter_map(|it| Some(&it.any()?.spec.name)));
-    if names.is_empty() {
+    let mut addresses = Vec::new();
+    for change in state.changed_services(before) {
+        if !change.is_alike(|old, new| fixed_addresses(old).eq(fixed_addresses(new))) {
+            let versions = change.old.into_iter().chain(change.new);
+            addresses.extend(versions.flat_map(|service| fixed_addresses(service)));
+        }
+    }
+    if names.is_empty() && addresses.is_empty() {
         return BTreeSet::new();
     }
     let is_related = |rule: &Rule| {
         let fits = |peer: &str, name: &str| peer.ends_with(name) || name.ends_with(peer);
+        let has_address = |range: &IpNet| addresses.iter().any(|address| range.contains(address));
         matches!(&rule.peer, Peer::Service(peer) if names.iter().any(|name| fits(peer, name)))
+            || matches!(&rule.peer, Peer::Range(range) if has_address(range))
     };
     let policies = desired.policies.iter();
     let related = policies.filter(|(_, policy)| policy.rules().any(is_related));
