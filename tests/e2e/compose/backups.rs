@@ -93,7 +93,7 @@ fn backups_outlast_down(says: impl Fn(&str, &[&str]) -> Result<()>) -> Result<()
     says("orchctl compose restore safe --yes", &["Restored ledger"])?;
     says(
         "orchctl compose restart",
-        &["has been restored since it ran"],
+        &["has been restored or rolled back since it ran"],
     )?;
     says(DATA, &["data: v1 / v1 v1 v1 good good end"])?;
     // In a new deployment, no task has written to the directory yet.

@@ -111,9 +111,17 @@ fn counts(service: &ServiceView, task: &TaskView, baseline: &Baseline, goal: Goa
             task.is_current
                 && task.desired != Desired::Remove
                 && !has_left
+                && !is_away(service, task)
                 && !baseline.ended.contains(&task.id)
         }
     }
+}
+
+/// Whether it is a global service's task on a node that is down, while another node has one too.
+/// No other node can take its place, so nothing waits for it.
+fn is_away(service: &ServiceView, task: &TaskView) -> bool {
+    let is_present = |other: &TaskView| other.is_wanted() && !other.is_lost;
+    service.mode == Mode::Global && task.is_lost && service.tasks.iter().any(is_present)
 }
 
 /// How many replicas must reach the goal, if `counted` ones have tasks that count.
@@ -128,7 +136,10 @@ fn wanted(service: &ServiceView, counted: u64, goal: Goal) -> u64 {
         (_, Mode::Job { concurrent, total }) => concurrent.min(total),
         (Goal::Converged, Mode::Global | Mode::GlobalJob) => counted.max(1),
         (_, Mode::GlobalJob) => counted,
-        (_, Mode::Global) => counted.max(service.replicas(TaskView::is_wanted).len() as u64),
+        (_, Mode::Global) => {
+            let expected = service.replicas(|task| task.is_wanted() && !is_away(service, task));
+            counted.max(expected.len() as u64)
+        }
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The services that wait for the job have kept their earlier version, which needs no new run. An
 //! older version of the job must not run either, because the data may be partly migrated. The same
-//! holds for all jobs after a restore of the project's data.
+//! holds for all jobs after a restore of the project's data, and for those that a rollback leaves
+//! with a version that it has undone.
 
 use orch_project::plan::{Action, Effect, Plan};
 use orch_project::readiness::Goal;
@@ -32,7 +33,7 @@ pub(super) fn skip(state: &State, stored: &StackPlan, index: usize) -> Option<Ef
     let job = service(&step.name)?;
     let starts = matches!(step.action, Action::Deploy { .. } | Action::Start);
     if starts && state.member(job).is_some_and(|member| member.is_suspended) {
-        let reason = "the project's data has been restored since it ran; \
+        let reason = "the project has been restored or rolled back since it ran; \
                       the next \"up\" runs it again";
         return Some(Effect::Kept(reason.to_owned()));
     }

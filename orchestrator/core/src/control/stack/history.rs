@@ -10,9 +10,10 @@ use orch_project::history::{Change, Origin, Outcome};
 use orch_project::labels::ONE_OFF;
 use orch_project::plan::{Interruption, StepState};
 use orch_project::readiness::{Baseline, Goal, Readiness, judge};
+use orch_project::request::Verb;
 use orch_project::watch::START_TIMEOUT;
 
-use super::{DryRun, Submission, changes};
+use super::{DryRun, Submission, changes, failed_job, record};
 use crate::objects::service::{UpdateConfig, UpdateState};
 use crate::objects::{HistoryEntry, HistoryKey, Meta, Service, ServiceSpec, StackPlan};
 use crate::store::{ObjectKey, State, Tx};
@@ -39,6 +40,35 @@ pub(super) fn begin(tx: &mut Tx<'_>, stored: &StackPlan, submission: &Submission
     }
     let culprit = culprit(tx, submission);
     add(tx, stored, entry, culprit);
+}
+
+/// Keeps `start` from running the jobs of the deployments that a rollback to `target` undoes.
+pub(super) fn suspend_undone_jobs(tx: &mut Tx<'_>, rollback: &Submission, target: u64) {
+    let name = &rollback.stack;
+    let mut stack = record::current_stack(tx, name);
+    let undone = tx.history(name).filter(|entry| entry.key.number > target);
+    for changed in undone.flat_map(|entry| entry.changes.keys()) {
+        if !rollback.services.contains_key(changed)
+            && let Some(job) = tx.stack_service(name, changed)
+            && let Some(member) = stack.record.services.get_mut(changed)
+        {
+            // A failed one can be tried again by its name.
+            member.is_suspended |=
+                is_one_shot(tx, job, &job.spec) && !failed_job::has_failed(tx, job);
+        }
+    }
+    record::store(tx, stack);
+}
+
+/// Whether a `restart` is a deployment too. A rollback would otherwise skip the version before it.
+pub(super) fn restarts_with_new_files(state: &State, stack: &str, tried: &DryRun) -> bool {
+    if tried.plan.verb != Verb::Restart {
+        return false;
+    }
+    let mut changes = changes_of(state, stack, tried, None)
+        .into_values()
+        .flatten();
+    changes.any(|change| matches!(change, Change::Files | Change::Secrets))
 }
 
 /// Adds the rollback that a restore has just made, unless the project was at that version already.

@@ -323,7 +323,10 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
         tried,
         &submission.request.dependencies,
     )?;
-    if tried.is_deployment() {
+    if let Some(target) = submission.origin.rollback_to {
+        history::suspend_undone_jobs(tx, submission, target);
+    }
+    if tried.is_deployment() || history::restarts_with_new_files(tx, &submission.stack, &dry_run) {
         history::begin(tx, &stored, submission, &dry_run);
     }
     resolve::apply(tx, submission, &mut input)?;

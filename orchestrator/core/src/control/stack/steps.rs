@@ -5,13 +5,14 @@ mod lifecycle;
 use std::sync::Arc;
 
 use orch_project::Names;
+use orch_project::history::Change;
 use orch_project::plan::{Action, Effect, Kind, StepState};
 use orch_project::readiness::{Baseline, Failure};
 use orch_project::request::Verb;
 
 use super::record::{self, current_stack, record_changes};
 use super::resources::{replacement, run_as};
-use super::{data, failed_job, history, restored, teardown};
+use super::{changes, data, failed_job, history, restored, teardown};
 use crate::control::services::file::is_restorable;
 use crate::control::services::stopped;
 use crate::control::{Actor, Command, ControlError, is_unchanged};
@@ -226,6 +227,19 @@ fn is_being_deployed(state: &State, service: &Service) -> bool {
             .any(|stored| stored.plan.deploys(&service.spec.name))
 }
 
+/// Whether a running service differs from `spec` only in the content of its files and secrets.
+/// Compose's `run` leaves such a dependency alone, so running the tests deploys no code.
+fn runs_with_other_files(state: &State, service: &Service, spec: &ServiceSpec) -> bool {
+    let changes = changes::between(Some(&service.spec), Some(spec));
+    let mut tasks = state.tasks_of(Some(&service.id));
+    !changes.is_empty()
+        && changes
+            .iter()
+            .all(|change| matches!(change, Change::Files | Change::Secrets))
+        && !service.runs_once()
+        && tasks.any(|task| task.is_wanted() && task.has_started())
+}
+
 /// The spec for `restart` or `scale`, which must not undo what was deployed meanwhile.
 fn rebased(planned: ServiceSpec, service: &Service, verb: Verb) -> ServiceSpec {
     let mut spec = service.spec.clone();
@@ -264,6 +278,7 @@ impl Executor<'_, '_> {
         }
         if let Some(service) = &service {
             if (verb == Verb::Run && is_being_deployed(self.tx, service))
+                || (verb == Verb::Run && runs_with_other_files(self.tx, service, &planned.spec))
                 || (!is_forced && is_running_as(self.tx, service, &planned.spec))
             {
                 return Ok(Begun::with(Effect::Unchanged, None));

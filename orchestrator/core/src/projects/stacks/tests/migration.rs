@@ -108,6 +108,23 @@ fn version_that_has_served_starts_and_restarts_beside_a_failed_migration() {
 }
 
 #[test]
+fn migration_that_a_rollback_has_undone_runs_only_with_the_next_up() {
+    let mut world = World::new();
+    for image in ["app:1", "app:2"] {
+        assert!(deploy_version(&mut world, Verb::Up, image));
+    }
+    roll_back(&mut world, None).unwrap();
+    let runs = runs_of_the_migration(&world);
+    assert!(run(&mut world, Operation::Stop, &["web"]));
+    assert!(run(&mut world, Operation::Start, &["migrate", "web"]));
+    assert_eq!(runs_of_the_migration(&world), runs);
+    let web = world.bench.serving(&world.service("web").unwrap().id);
+    assert_eq!(web.spec.container.env, ["VERSION=app:1"]);
+    assert!(deploy_version(&mut world, Verb::Up, "app:3"));
+    assert_ne!(runs_of_the_migration(&world), runs);
+}
+
+#[test]
 fn files_of_a_restart_do_not_make_a_version_wait_for_a_failed_migration() {
     let mut world = World::new();
     let mut edited = specs(&world, "app:1");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::base::ids::TaskId;
+use crate::objects::node::NodeState;
 use crate::objects::{ServiceSpec, Task};
 use crate::tasks::agent::{self, Container, ContainerState, Exit, Step};
 use crate::tasks::task_state::TaskState;
@@ -226,4 +227,31 @@ fn scaling_down_waits_for_the_surplus_and_only_that_gets_the_timeout() {
     }
     world.settle();
     assert!(world.plan(&plan).has_ended() && !world.plan(&plan).has_failed());
+}
+
+#[test]
+fn commands_do_not_wait_for_the_task_of_a_global_service_on_a_node_that_is_down() {
+    for down in 0..2 {
+        let mut world = World::new();
+        let mut spec = world.spec("db", 1);
+        spec.task.container.mounts.clear();
+        spec.mode = ServiceMode::Global;
+        deploy(&mut world, Verb::Up, &spec);
+        world.bench.set_node(down, NodeState::Down);
+        for (version, verb) in [(1, Verb::Up), (1, Verb::Restart), (2, Verb::Up)] {
+            spec.task.container.env = vec![format!("VERSION={version}")];
+            let mut deployment = Deployment {
+                verb,
+                ..Deployment::default()
+            };
+            if verb == Verb::Restart {
+                deployment.forced = names(&["db"]);
+            }
+            let submission = world.deployment(deployment, vec![spec.clone()], Graph::default());
+            let id = world.submit(submission).unwrap();
+            history::pass_monitoring(&mut world);
+            let plan = world.plan(&id);
+            assert!(plan.has_ended() && !plan.has_failed(), "{plan:#?}");
+        }
+    }
 }
