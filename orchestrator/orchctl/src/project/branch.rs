@@ -91,9 +91,12 @@ impl Service {
         let needed = Vec::from_iter(
             entries(&self.keys["depends_on"]).map(|(name, _)| stack_key(project, name)),
         );
+        let is_global = self.keys["deploy"]["mode"] == "global";
         let labels = &mut self.keys["deploy"]["labels"];
         match after.as_deref() {
             Some("off") => drop(take(labels, AFTER)),
+            // It serves its node, as a log shipper does, and cannot sleep.
+            Some(_) if is_global => {}
             Some(after) => labels[AFTER] = json!(after),
             None => {}
         }

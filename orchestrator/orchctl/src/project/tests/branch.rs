@@ -18,6 +18,7 @@ fn up(sleep_after: Option<&str>, ports: Option<&str>, record: &Record) -> Deploy
     let services = json!({
         "web": {"ports": [port], "depends_on": {"my.db": {"condition": "service_started"}}},
         "my.db": {"deploy": {"labels": {AFTER: "1h"}}},
+        "shipper": {"deploy": {"mode": "global"}},
     });
     let mut project = project(&services, &json!({})).unwrap();
     project.set_branch_flags(sleep_after, ports, &project.stored_flags(record));
@@ -35,6 +36,7 @@ fn up(sleep_after: Option<&str>, ports: Option<&str>, record: &Record) -> Deploy
 fn flags_stay_in_the_record_until_a_flag_removes_them() {
     let first = up(Some("20m"), Some("auto"), &Record::default());
     assert_eq!(first.specs["my.db"].labels[AFTER], "20m");
+    assert!(!first.specs["shipper"].labels.contains_key(AFTER));
     assert_eq!(first.specs["web"].labels[DEPENDS_ON], "my-db");
     assert_eq!(first.specs["web"].endpoint_spec.ports[0].published_port, 0);
     assert_eq!(up(None, None, &first.record), first);
