@@ -32,6 +32,26 @@ pub struct Manifest {
     pub dropped: BTreeSet<String>,
     /// The paths that are stated to be data. It drops nothing there.
     pub data: BTreeSet<String>,
+    /// The files that overwrite whatever a volume has there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sync: Option<FileSync>,
+}
+
+/// A `--sync` of single files. Each volume carries it out once, however often it gets the version.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileSync {
+    /// Tells it from other ones.
+    pub id: u64,
+    /// The keys of files, or of directories with all that is in them.
+    pub paths: BTreeSet<String>,
+}
+
+impl FileSync {
+    /// Whether it overwrites the file with this key.
+    pub fn covers(&self, key: &str) -> bool {
+        let mut paths = parents(key).chain([key]);
+        paths.any(|path| self.paths.contains(path))
+    }
 }
 
 /// The directory of a project on some machine.

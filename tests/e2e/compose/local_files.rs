@@ -95,26 +95,31 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
                 echo "$1: $(inside app cat /config/a/b /config/c | xargs)," \
                     "$(inside worker cat /work/a/b /work/c | xargs), $(inside worker cat /part/b)."
             }
-            mkdir -p config/a static; echo 1 | tee config/a/b config/c >static/page
+            names() { echo "$1: $(inside app ls /config/a | xargs)."; }
+            await_names() { until names "$1" | grep -F ": $2."; do sleep 0.2; done; }
+            mkdir -p config/a static; echo 1 | tee config/a/b config/a/old config/c >static/page
             orchctl compose up -d
-            echo 2 >config/a/b; orchctl compose up -d app; show second
+            mv config/a/old config/a/new
+            orchctl compose run --rm -T test ls /work/a/new
+            await_names "after run" "b old"
+            echo 2 >config/a/b; orchctl compose up -d app; show second; names mixed
             inside worker sh -c 'echo lost >/work/a/b' || echo "a pin is read-only"
-            inside worker sh -c 'echo shared >/work/a/upload'; inside app cat /config/a/upload
-            echo 3 | tee config/a/b >config/c; orchctl compose up -d app; show third
-            orchctl compose rollback 1; show back
+            inside worker sh -c 'echo shared >/work/upload'; inside app cat /config/upload
+            echo 3 | tee config/a/b >config/c; orchctl compose restart app; show third
+            orchctl compose rollback; show undone
+            orchctl compose rollback 1; show back; names back
             inside worker sh -c ': >>/work/c' && echo "no pin is left"
-            orchctl compose up -d; show all"#;
+            orchctl compose up -d; show all; names all"#;
         let said = stage.typed(host, &project, script)?;
         let versions = [
             "second: 2 1, 1 1, 1.",
             "third: 3 3, 1 1, 1.",
-            "back: 1 1, 1 1, 1.",
+            "undone: 2 1, 1 1, 1.",
         ];
         contains(&said, &versions)?;
-        contains(
-            &said,
-            &["is read-only", "shared", "no pin", "all: 3 3, 3 3, 3."],
-        )
+        contains(&said, &["back: 1 1, 1 1, 1.", "all: 3 3, 3 3, 3."])?;
+        contains(&said, &["mixed: b new old.", "back: b old.", "all: b new."])?;
+        contains(&said, &["is read-only", "shared", "no pin"])
     })
 }
 

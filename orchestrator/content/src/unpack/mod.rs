@@ -30,7 +30,7 @@ pub use record::{RECORD, Writes};
 use swap::Swap;
 
 use crate::at;
-use crate::manifest::{Comparison, Manifest, Role, key, parents, path_of};
+use crate::manifest::{Comparison, FileSync, Manifest, Role, key, parents, path_of};
 
 /// Bounds the time that a search for new files takes.
 const MAX_SEARCHED: usize = 500_000;
@@ -164,15 +164,16 @@ impl Directory {
         wanted: &Wanted,
         archive: impl Fn() -> io::Result<R>,
     ) -> io::Result<()> {
-        self.update_with(wanted, archive, |_, install| install())
+        self.update_beside(wanted, archive, &[], |_, install| install())
     }
 
-    /// The same, but `around` calls the step that puts the files in place. It also gets the paths
-    /// of the shipped files that this step replaces.
-    pub fn update_with<R: Read>(
+    /// The same while tasks with `other` versions run, none of whose files is deleted. `around`
+    /// calls the step that puts the files in place, and gets the shipped files that this replaces.
+    pub fn update_beside<R: Read>(
         &self,
         wanted: &Wanted,
         archive: impl Fn() -> io::Result<R>,
+        others: &[Manifest],
         around: impl FnOnce(&[PathBuf], &dyn Fn() -> io::Result<()>) -> io::Result<()>,
     ) -> io::Result<()> {
         let swap = Swap::open(&self.0)?;
@@ -196,6 +197,12 @@ impl Directory {
             Err(error) => return swap.finish(&record).and(Err(error)),
         };
         overrule(&mut steps, record.is_new, is_sync, is_forced);
+        if let Some(sync) = &manifest.sync
+            && !record.file_syncs.contains(&sync.id)
+        {
+            overrule_files(&mut steps, &mut record, sync);
+        }
+        let has_spared = spare(&mut steps, others);
         let written = steps.iter().filter(|(_, it)| it.action == Action::Write);
         let needed = written.flat_map(|(key, _)| parents(key).chain([key.as_str()]));
         let needed = BTreeSet::from_iter(needed);
@@ -213,7 +220,14 @@ impl Directory {
         conclude(&mut record, (&steps, &manifest), &placed, &details);
         (record.archive, record.sync) = (wanted.archive, record.sync.max(wanted.sync));
         (record.is_complete, record.is_new) = (true, false);
+        record.has_spared = has_spared;
+        record.file_syncs.extend(manifest.sync.map(|sync| sync.id));
         record.save(&self.0)
+    }
+
+    /// The archive that it has got last.
+    pub fn archive(&self) -> io::Result<Digest> {
+        Ok(self.record()?.archive)
     }
 
     /// Whether [`Self::update`] would read the archive.
@@ -247,6 +261,8 @@ impl Directory {
             entries: BTreeMap::new(),
             staged: Files::new(),
             details: None,
+            has_spared: false,
+            file_syncs: BTreeSet::new(),
         })
     }
 }
@@ -254,7 +270,8 @@ impl Directory {
 fn needs(record: &Record, wanted: &Wanted) -> bool {
     !record.is_complete
         || wanted.sync > record.sync
-        || (record.archive != wanted.archive && wanted.update != Update::Never)
+        || ((record.archive != wanted.archive || record.has_spared)
+            && wanted.update != Update::Never)
 }
 
 /// The shipped files that get another content, and that no task has changed.
@@ -281,6 +298,30 @@ fn overrule(steps: &mut Steps, is_new: bool, is_sync: bool, is_forced: bool) {
             New::Listed(_) | New::Dropped | New::Lacking => step.action,
         };
     }
+}
+
+/// Treats what a task has left at the paths of a `sync` like the files that orchd has put there.
+fn overrule_files(steps: &mut Steps, record: &mut Record, sync: &FileSync) {
+    for (key, step) in steps.iter_mut().filter(|(key, _)| sync.covers(key)) {
+        let New::Listed(new) = step.new else {
+            continue;
+        };
+        match &step.found {
+            Some(found) if found.is_dir() || new.is_directory() => continue,
+            Some(_) => step.disk = Disk::Intact,
+            None => drop(record.files.remove(key)),
+        }
+        step.action = Action::Write;
+    }
+}
+
+/// Leaves out the deletions of files that `other` versions have. Returns whether there are any.
+fn spare(steps: &mut Steps, others: &[Manifest]) -> bool {
+    let all = steps.len();
+    steps.retain(|key, step| {
+        step.action != Action::Delete || !others.iter().any(|other| other.entries.contains_key(key))
+    });
+    steps.len() < all
 }
 
 /// Records the files that have the right content under another stamp. Returns the keys to remove.

@@ -1,6 +1,6 @@
 //! The record of the files that orchd has put into a volume. It lies beside the volume's directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -42,6 +42,12 @@ pub(super) struct Record {
     /// They are added when the next task starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Details>,
+    /// Whether it has files that its archive has dropped, because other tasks needed them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_spared: bool,
+    /// The IDs of the syncs of single files that it has had.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub file_syncs: BTreeSet<u64>,
 }
 
 /// What tasks have done to the files in a volume.

@@ -7,40 +7,36 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use orch_content::pack::SINGLE_FILE;
-use orch_content::unpack::{Directory, Update, Wanted};
+use orch_content::unpack::{Update, Wanted};
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orch_core::objects::task::ContainerSpec;
+use tokio::sync::RwLockReadGuard;
 
-use super::{Artifacts, Progress, pins};
-use crate::engine::{EngineError, LiveMount, SpecError};
+use super::{Artifacts, Progress};
+use crate::engine::{EngineError, SpecError};
 
 /// The volumes of a container that get files, with their mounts.
-fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = (&Mount, &String, Wanted)> {
+pub(super) fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = (&Mount, &String, Wanted)> {
     spec.mounts.iter().filter_map(|mount| {
         let MountSource::Volume { name, .. } = &mount.source else {
             return None;
         };
-        let VolumeFiles {
-            archive,
-            mode,
-            sync,
-        } = mount.files()?;
-        let update = match mode {
-            FilesMode::ReadOnly | FilesMode::Files => Update::Always,
-            FilesMode::Auto => Update::UnlessWritten,
-            FilesMode::Data => Update::Never,
-        };
-        Some((
-            mount,
-            name.as_ref()?,
-            Wanted {
-                archive,
-                update,
-                sync,
-            },
-        ))
+        Some((mount, name.as_ref()?, wanted(mount.files()?)))
     })
+}
+
+pub(super) fn wanted(files: VolumeFiles) -> Wanted {
+    let update = match files.mode {
+        FilesMode::ReadOnly | FilesMode::Files => Update::Always,
+        FilesMode::Auto => Update::UnlessWritten,
+        FilesMode::Data => Update::Never,
+    };
+    Wanted {
+        archive: files.archive,
+        update,
+        sync: files.sync,
+    }
 }
 
 fn subpath(mount: &Mount) -> Option<&str> {
@@ -99,17 +95,19 @@ impl Artifacts {
         Ok(())
     }
 
-    /// Updates the volumes of a container that exists and is about to start.
+    /// Updates the volumes of a container that exists and is about to start. Keep the result until
+    /// it runs, because its version does not count as one in use before.
     pub(crate) async fn place_files(
         &self,
         id: &str,
         spec: &ContainerSpec,
-    ) -> Result<(), EngineError> {
+    ) -> Result<Option<RwLockReadGuard<'_, ()>>, EngineError> {
         if volumes(spec).next().is_none() {
-            return Ok(());
+            return Ok(None);
         }
         let targets = self.engine.mount_points(id).await?;
         self.fetch_files(spec, &|_| {}).await?;
+        let starting = self.starts.read().await;
         for (mount, name, wanted) in Vec::from_iter(volumes(spec)) {
             let volume = self.engine.volume(name).await?;
             let mount_points =
@@ -118,13 +116,9 @@ impl Artifacts {
             let placing = async {
                 let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
                 let permit = self.volumes.acquire(name.clone()).await?;
-                let others = self.other_versions(&directory, name, wanted).await?;
-                self.on_disk(move |store| {
+                let permit = self.install(name, &directory, wanted, permit).await?;
+                self.on_disk(move |_| {
                     let _permit = permit;
-                    let archive = || store.open(&wanted.archive);
-                    directory.update_with(&wanted, archive, |replaced, install| {
-                        pins::keep_files(&directory.0, &others, replaced, install)
-                    })?;
                     directory.expect_mount_points(&mount_points)?;
                     needed
                         .iter()
@@ -134,31 +128,14 @@ impl Artifacts {
             };
             placing.await.map_err(failed(mount))?;
         }
-        Ok(())
+        Ok(Some(starting))
     }
 
-    /// The running tasks' mounts of a volume that have other files than the `wanted` ones, if the
-    /// volume is about to get those.
-    async fn other_versions(
+    pub(super) async fn fetch_archive(
         &self,
-        directory: &Directory,
-        name: &str,
-        wanted: Wanted,
-    ) -> io::Result<Vec<LiveMount>> {
-        let directory = directory.clone();
-        if !self
-            .on_disk(move |_| directory.is_outdated(&wanted))
-            .await?
-        {
-            return Ok(Vec::new());
-        }
-        let mounts = self.engine.live_mounts(name).await;
-        let mut mounts = mounts.map_err(io::Error::other)?;
-        mounts.retain(|mount| mount.archive != wanted.archive);
-        Ok(mounts)
-    }
-
-    async fn fetch_archive(&self, wanted: &Wanted, progress: Progress<'_>) -> io::Result<()> {
+        wanted: &Wanted,
+        progress: Progress<'_>,
+    ) -> io::Result<()> {
         let assignment = self.assignment();
         let archive = assignment.artifacts.get(&wanted.archive);
         let archive = archive.ok_or_else(|| io::Error::other("the cluster does not have them"))?;

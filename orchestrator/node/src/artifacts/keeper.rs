@@ -31,7 +31,11 @@ impl Artifacts {
     /// Never ends by itself.
     pub(crate) async fn keep(self) {
         let (failures, failed) = watch::channel(Failures::new());
-        tokio::join!(self.fetch_copies(failures), self.report_and_sweep(failed));
+        tokio::join!(
+            self.fetch_copies(failures),
+            self.report_and_sweep(failed),
+            self.follow_versions()
+        );
     }
 
     /// Waits until this node has other artifacts than `known`, or for the next check.

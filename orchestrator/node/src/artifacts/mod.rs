@@ -6,6 +6,7 @@
 //! | `image` | puts a task's image into the engine |
 //! | `files` | puts a task's files into its volumes |
 //! | `pins` | lets running tasks keep the files that an update replaces |
+//! | `versions` | keeps the files of all versions that run on a volume, and no others |
 //! | `keeper` | keeps the assigned copies, and reports them |
 //! | `sweep` | deletes what `orch_core::tasks::agent::holdings` allows |
 
@@ -15,6 +16,7 @@ mod image;
 mod keeper;
 mod pins;
 mod sweep;
+mod versions;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use orch_content::{Digest, Store};
 use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Problem;
 use orchd_link::ManagerClient;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, RwLock, watch};
 
 pub use download::{BLOBS_PATH, TASK_IMAGES_PATH};
 pub use image::local_reference;
@@ -52,6 +54,9 @@ pub(crate) struct Artifacts {
     downloads: Locks<Digest>,
     loads: Locks<Digest>,
     volumes: Locks<String>,
+    mixed: versions::Mixed,
+    /// Read from the placing of a container's files until it runs.
+    starts: Arc<RwLock<()>>,
     /// Wakes the keeper when there is something new to report.
     changed: Arc<Notify>,
 }
@@ -71,6 +76,8 @@ impl Artifacts {
             downloads: Locks::default(),
             loads: Locks::default(),
             volumes: Locks::default(),
+            mixed: versions::Mixed::default(),
+            starts: Arc::default(),
             changed: Arc::default(),
         }
     }

@@ -7,7 +7,6 @@ use bollard::models::{ContainerSummaryStateEnum, Mount, Volume, VolumeCreateRequ
 use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions,
 };
-use orch_content::Digest;
 use orch_content::unpack::{Directory, Writes};
 use orch_core::base::ids::{NodeId, TaskId};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
@@ -65,7 +64,7 @@ pub struct LiveMount {
     /// The part of the volume that is there. It is empty for the whole.
     pub subpath: PathBuf,
     /// The version of the files that the task was started with.
-    pub archive: Digest,
+    pub files: VolumeFiles,
 }
 
 impl LiveMount {
@@ -76,7 +75,7 @@ impl LiveMount {
             pid,
             target: mount.target?.into(),
             subpath: options.subpath.unwrap_or_default().into(),
-            archive: VolumeFiles::from_labels(&labels).ok()??.archive,
+            files: VolumeFiles::from_labels(&labels).ok()??,
         })
     }
 }

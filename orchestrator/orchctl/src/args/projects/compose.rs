@@ -187,7 +187,7 @@ pub struct ComposeUp {
     /// Remove services that are not defined in the Compose file
     #[arg(long)]
     pub remove_orphans: bool,
-    /// List the files of a local directory, then copy them over its data on the cluster
+    /// Copy a local file or directory over its data on the cluster, once
     #[arg(long, value_name = "PATH")]
     pub sync: Vec<PathBuf>,
     /// Sleep after this time without connections, or "off"; stays until "file" is given

@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use orch_content::Blob;
-use orch_content::manifest::{Manifest, is_of_git, parents};
+use orch_content::manifest::{FileSync, Manifest, is_of_git, parents};
 use orch_content::pack::Tree;
 use tempfile::NamedTempFile;
 
 use super::remote::Remote;
 use super::scan::{Scan, Source, is_placeholder};
+use crate::advice;
 use crate::project::decision::{Facts, Scope};
 use crate::project::directory::{Kind, Mode, Shipment};
 
@@ -42,6 +43,8 @@ pub struct Subject<'a> {
     /// Whether it is the project's own directory, one above that, or has a `.git`.
     pub is_source_code: bool,
     pub intent: Intent,
+    /// The files in it that `--sync` names.
+    pub sync: Option<FileSync>,
 }
 
 /// The result for one directory. Files are named by their keys in a manifest.
@@ -112,7 +115,9 @@ impl Subject<'_> {
     /// Fails if the local files are needed, but cannot be read or compared.
     pub async fn compare(mut self, remote: &impl Remote) -> Result<Outcome> {
         let mut outcome = self.kept();
-        let Some(mut scan) = self.scan(&mut outcome)? else {
+        let scan = self.scan(&mut outcome)?;
+        self.check_sync(scan.as_ref())?;
+        let Some(mut scan) = scan else {
             return Ok(outcome);
         };
         self.prefer_same_version(&scan)?;
@@ -148,6 +153,11 @@ impl Subject<'_> {
         let is_idle = self
             .meet(remote, &scan, earlier.as_ref(), &mut outcome)
             .await?;
+        if let Some(sync) = &self.sync {
+            outcome.conflicts.retain(|key| !sync.covers(key));
+            outcome.unsent.retain(|key| !sync.covers(key));
+            scan.manifest.sync = Some(sync.clone());
+        }
         if self.stays(remote, &scan, outcome.changes.is_empty(), is_idle) {
             outcome.shipment = self.kept().shipment;
             outcome.is_absent = scan.is_empty && self.facts.has_files();
@@ -162,6 +172,20 @@ impl Subject<'_> {
             outcome.manifest = is_merged.then_some(scan.manifest);
         }
         Ok(outcome)
+    }
+
+    /// Fails unless the files that `--sync` names can be sent on their own.
+    fn check_sync(&self, scan: Option<&Scan>) -> Result<()> {
+        for key in self.sync.iter().flat_map(|sync| &sync.paths) {
+            ensure!(
+                self.mode() != Mode::Data
+                    && scan.is_some_and(|scan| scan.manifest.entries.contains_key(key)),
+                "--sync cannot send {key} on its own, because its directory is data or too large, \
+                 or another mount hides it. Copy it with \"{}\"",
+                advice::compose("cp")
+            );
+        }
+        Ok(())
     }
 
     /// Reads the files that matter, if there are any.
@@ -266,7 +290,8 @@ impl Subject<'_> {
     /// Whether it needs no new version.
     fn stays(&self, remote: &impl Remote, scan: &Scan, is_same: bool, is_idle: bool) -> bool {
         let (facts, mode) = (&self.facts, self.mode());
-        if facts.sync.is_some() && matches!(mode, Mode::Auto | Mode::Data) {
+        let is_synced = facts.sync.is_some() || self.sync.is_some();
+        if is_synced && matches!(mode, Mode::Auto | Mode::Data) {
             return false;
         }
         let Some(running) = facts.running else {

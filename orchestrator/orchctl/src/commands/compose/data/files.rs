@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use orch_api_types::ServiceSpec;
 use orch_api_types::orch::NodeVolume;
 use orch_content::Digest;
-use orch_content::manifest::path_of;
+use orch_content::manifest::{self, FileSync, path_of};
 use orch_content::pack::Tree;
 
 use super::comparison::{Intent, Outcome, Subject};
@@ -95,6 +95,7 @@ impl Deployed {
             source,
             volume,
             others,
+            sync: None,
             is_importable: directory.path.is_dir() && !project.is_needed_everywhere(key),
             // `.` and `..` have no name.
             is_source_code: key.file_name().is_none() || directory.path.join(".git").exists(),
@@ -148,9 +149,11 @@ impl Files {
         (sync, intent): (&[PathBuf], Intent),
     ) -> Result<Self> {
         let (mut files, mut synced) = (Self::default(), BTreeSet::new());
+        let mut parts = BTreeMap::<_, BTreeSet<String>>::new();
         for path in sync {
             match find(project, needed, path) {
-                Ok(key) => synced.extend([key]),
+                Ok((key, part)) if part.is_empty() => synced.extend([key]),
+                Ok((key, part)) => parts.entry(key).or_default().extend([part]),
                 Err(error) => files.problems.push(error.to_string()),
             }
         }
@@ -166,6 +169,10 @@ impl Files {
             if !needed.contains(key) {
                 continue;
             }
+            subject.sync = parts.remove(key).map(|paths| FileSync {
+                id: Timestamp::now().as_microsecond().unsigned_abs(),
+                paths,
+            });
             if synced.contains(key) {
                 subject.facts.sync = Some(Timestamp::now().as_second().unsigned_abs());
             } else if kept.is_data {
@@ -207,7 +214,7 @@ impl Files {
             self.imports.insert(key.to_owned());
         }
         let conflicts = outcome.paths(key, &outcome.conflicts);
-        self.problems.extend(conflict(key, &conflicts));
+        self.problems.extend(conflict(&conflicts));
         self.shipments.insert(key.to_owned(), outcome.shipment);
         self.outcomes.insert(key.to_owned(), outcome);
     }
@@ -234,7 +241,12 @@ impl Files {
             if let Some(manifest) = &outcome.manifest {
                 let volume = project.volume_of(key);
                 let found = ask_nodes(client, &project.name, &volume, manifest).await?;
-                let refusal = conflict(key, &outcome.paths(key, &found.conflicts));
+                let is_synced = |file: &&String| manifest.sync.iter().any(|sync| sync.covers(file));
+                let missed = found
+                    .conflicts
+                    .iter()
+                    .chain(found.unsent.iter().filter(is_synced));
+                let refusal = conflict(&outcome.paths(key, missed));
                 refusals.extend(refusal.map(|it| format!("not all files have arrived: {it}")));
             }
         }
@@ -299,7 +311,7 @@ impl Outcome {
 }
 
 /// The refusal for the files of a directory that both sides have changed.
-fn conflict(key: &Path, paths: &[String]) -> Option<String> {
+fn conflict(paths: &[String]) -> Option<String> {
     let item = |path: &String| {
         let is_plain = |letter: char| letter.is_alphanumeric() || "./_-".contains(letter);
         match path.chars().all(is_plain) {
@@ -313,20 +325,24 @@ fn conflict(key: &Path, paths: &[String]) -> Option<String> {
          to the Compose file:\n  x-orch: {{data: [{items}]}}\n\
          To overwrite it, {}",
         summary(paths)?,
-        sync_advice(key)
+        sync_advice(paths)
     ))
 }
 
-/// How to copy a whole directory once.
-pub fn sync_advice(key: &Path) -> String {
-    let (path, word) = (shown(key), advice::quote(&shown(key)));
-    let command = advice::compose(&format!("up -d --sync {word}"));
-    format!("run \"{command}\", which lists and copies all local files of {path}")
+/// How to copy these files once, and no others.
+pub fn sync_advice(paths: &[String]) -> String {
+    let flags = paths
+        .iter()
+        .map(|path| format!(" --sync {}", advice::quote(path)));
+    let command = advice::compose(&format!("up -d{}", String::from_iter(flags)));
+    format!("run \"{command}\"")
 }
+
+/// How many paths a message names.
+pub const MAX_NAMED: usize = 3;
 
 /// The first few of some paths.
 pub fn summary(paths: &[String]) -> Option<String> {
-    const MAX_NAMED: usize = 3;
     match paths.len() {
         0 => None,
         1..=MAX_NAMED => Some(paths.join(", ")),
@@ -394,23 +410,38 @@ fn is_of_volume(source: &str, volume: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
 }
 
-/// The directory that a user means: as the file has it, or relative to the working directory.
-fn find<'a>(project: &'a Project, needed: &BTreeSet<PathBuf>, typed: &Path) -> Result<&'a PathBuf> {
-    let absolute = normalized(&std::path::absolute(typed)?);
-    let mut directories = project
+/// The innermost directory with the path that a user means, and the key of that path in it. The
+/// path is as the file has it, or relative to the working directory.
+fn find<'a>(
+    project: &'a Project,
+    needed: &BTreeSet<PathBuf>,
+    typed: &Path,
+) -> Result<(&'a PathBuf, String)> {
+    let (absolute, of_file) = (normalized(&std::path::absolute(typed)?), normalized(typed));
+    let mut found = Vec::new();
+    for (key, directory) in project
         .directories
         .iter()
-        .filter(|(key, _)| needed.contains(*key));
-    let found = directories
-        .find(|(key, directory)| **key == normalized(typed) || directory.path == absolute);
+        .filter(|(key, _)| needed.contains(*key))
+    {
+        let part = absolute.strip_prefix(&directory.path).ok();
+        let part = part.or_else(|| of_file.strip_prefix(key).ok());
+        found.extend(part.map(|part| (key, &directory.path, part)));
+    }
+    let innermost = found
+        .into_iter()
+        .min_by_key(|(.., part)| part.iter().count());
     let typed = typed.display();
-    let (key, directory) = found
+    let (key, root, part) = innermost
         .with_context(|| format!("--sync {typed}: none of these services mounts that path"))?;
     ensure!(
-        !matches!(find_local(&directory.path), Local::Missing | Local::Empty),
+        !matches!(
+            find_local(&normalized(&root.join(part))),
+            Local::Missing | Local::Empty
+        ),
         "--sync {typed}: this machine has no files there"
     );
-    Ok(key)
+    Ok((key, manifest::key(part)))
 }
 
 #[cfg(test)]
@@ -420,7 +451,7 @@ mod tests {
     #[test]
     fn line_that_settles_a_conflict_is_valid_whatever_the_names() {
         let paths = ["./conf/a", "./my conf, [old]: #1"].map(str::to_owned);
-        let text = conflict(Path::new("."), &paths).unwrap();
+        let text = conflict(&paths).unwrap();
         let line = text.lines().find(|line| line.starts_with("  x-orch"));
         let bytes = line.unwrap().trim().as_bytes();
         let root = orch_stack_file::parse(orch_stack_file::Source { name: "", bytes }).unwrap();

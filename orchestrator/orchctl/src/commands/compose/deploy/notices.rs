@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::args::ProjectFlags;
 use crate::commands::compose::cluster::Cluster;
 use crate::commands::compose::data::comparison::Intent;
-use crate::commands::compose::data::files::{self, Files, summary, sync_advice};
+use crate::commands::compose::data::files::{self, Files, MAX_NAMED, summary, sync_advice};
 use crate::commands::compose::deployed;
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
@@ -73,17 +73,18 @@ impl Files {
                     shown(key)
                 ));
             }
-            let Some(files) = summary(&outcome.paths(key, &outcome.unsent)) else {
+            let paths = outcome.paths(key, &outcome.unsent);
+            let Some(files) = summary(&paths) else {
                 continue;
             };
             let volume = project.volume_of(key);
             let remedy = match project.is_only_given(key) {
                 true => format!("remove the volume with \"orchctl volume rm {volume}\""),
-                false => sync_advice(key),
+                false => sync_advice(&paths[..paths.len().min(MAX_NAMED)]),
             };
             output::warn_once(&format!(
-                "the cluster keeps its own version of {files}: what the project does not ship \
-                 only fills a new volume. To send it, {remedy}"
+                "{files} is not deployed, because what the project does not ship only fills a new \
+                 volume. A file that is added to Git is shipped. To send it once, {remedy}"
             ));
         }
     }

@@ -21,6 +21,7 @@ const COMMIT: &str = "git init -q ..; touch ../compose.yaml; git add -A ..";
 
 /// A project that mounts `./d`.
 struct World {
+    file_sync: Option<FileSync>,
     root: TempDir,
     /// The name of the checkout in use.
     checkout: &'static str,
@@ -64,6 +65,7 @@ fn shell(directory: &Path, script: &str) -> String {
 impl World {
     fn new(is_writable: bool, script: &str) -> Self {
         let world = Self {
+            file_sync: None,
             root: tempfile::tempdir().unwrap(),
             checkout: "laptop",
             is_writable,
@@ -133,6 +135,7 @@ impl World {
             is_importable: false,
             is_source_code: false,
             intent,
+            sync: self.file_sync.clone(),
         };
         subject.compare(self).now_or_never().unwrap().unwrap()
     }
@@ -260,6 +263,30 @@ fn conflict_is_refused_until_it_is_settled() {
             (expected, "kept")
         );
     }
+}
+
+#[test]
+fn sync_of_single_files_overwrites_only_those_and_only_once() {
+    let script = format!("printf 'db\\nenv' >.gitignore; echo 1 | tee a db >env; {COMMIT}");
+    let mut world = World::new(true, &script);
+    world.up();
+    world.task("echo task | tee a >db");
+    world.edit("echo 2 | tee a db >env");
+    assert_eq!(world.up(), r#"{"a"}"#);
+    let paths = ["a", "env"].map(str::to_owned).into();
+    world.file_sync = Some(FileSync { id: 1, paths });
+    let synced = world.outcome(Intent::Deploy, None);
+    assert_eq!(world.up(), "deployed");
+    assert_eq!(world.files(), "a:2 db:task env:2");
+
+    world.file_sync = None;
+    assert_eq!(world.up(), "kept");
+    world.edit("echo 3 >a");
+    world.up();
+    world.task("echo task >env");
+    world.edit("echo 2 >a");
+    world.start(&synced.archive.unwrap().0, synced.shipment);
+    assert_eq!(world.files(), "a:2 db:task env:task");
 }
 
 #[test]
