@@ -329,6 +329,8 @@ pub struct Comparison {
     pub doubtful: BTreeSet<String>,
     /// Those that have changed in the version, but only fill a new volume.
     pub unsent: BTreeSet<String>,
+    /// Those of the `unsent` ones that a task has written.
+    pub unsent_data: BTreeSet<String>,
     /// Those that the version would create, replace or delete.
     pub pending: BTreeSet<String>,
     /// Those that tasks have written since some time, if that was asked.

@@ -85,8 +85,12 @@ fn edits_arrive_beside_writes_and_every_command_names_what_does_not() -> Result<
 
 #[test]
 fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> Result<()> {
-    in_lab(Options::swarm(1), |stage| {
+    in_lab(Options::swarm(3), |stage| {
         let host = stage.host(1)?;
+        // Two nodes hold each archive, and the tasks must be able to run on the third.
+        for node in ["n1", "n2"] {
+            stage.orchctl(host, &format!("node update --availability pause {node}"))?;
+        }
         let project = project(host, "edits")?;
         let script = r#"exec </dev/null
             export COMPOSE_FILE=docker-compose.yml:worker.yml
@@ -100,7 +104,7 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
             mkdir -p config/a static; echo 1 | tee config/a/b config/a/old config/c >static/page
             orchctl compose up -d
             mv config/a/old config/a/new
-            orchctl compose run --rm -T test ls /work/a/new
+            orchctl compose run --rm -T test ls /work/a/new /work/a/old
             await_names "after run" "b old"
             echo 2 >config/a/b; orchctl compose up -d app; show second; names mixed
             inside worker sh -c 'echo lost >/work/a/b' || echo "a pin is read-only"
@@ -118,7 +122,7 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
         ];
         contains(&said, &versions)?;
         contains(&said, &["back: 1 1, 1 1, 1.", "all: 3 3, 3 3, 3."])?;
-        contains(&said, &["mixed: b new old.", "back: b old.", "all: b new."])?;
+        contains(&said, &["mixed: b new.", "back: b old.", "all: b new."])?;
         contains(&said, &["is read-only", "shared", "no pin"])
     })
 }

@@ -127,6 +127,9 @@ impl Directory {
             return Ok(found);
         }
         for (key, step) in compare(&self.0, &record, manifest)? {
+            if step.action == Action::Skip && step.disk == Disk::Changed {
+                found.unsent_data.insert(key.clone());
+            }
             let keys = match step.action {
                 Action::Write | Action::Delete if step.disk == Disk::Directory => continue,
                 Action::Write | Action::Delete => &mut found.pending,
@@ -167,7 +170,7 @@ impl Directory {
         self.update_beside(wanted, archive, &[], |_, install| install())
     }
 
-    /// The same while tasks with `other` versions run, none of whose files is deleted. `around`
+    /// The same while other tasks run. No file of the `others` is deleted. `around`
     /// calls the step that puts the files in place, and gets the shipped files that this replaces.
     pub fn update_beside<R: Read>(
         &self,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::base::ids::NodeId;
 use crate::objects::artifact::{CopyState, Digest, Inventory, Redundancy, Standing};
 use crate::objects::node::{Availability, Role};
+use crate::objects::options::files::FilesMode;
 use crate::objects::{Artifact, Node, Task};
 use crate::store::{ObjectKey, State, Tx};
 use crate::tasks::task_state::TaskState;
@@ -19,14 +20,18 @@ pub const COPIES: usize = 2;
 /// How long an unused artifact without a name stays: clients upload before they deploy.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(3600);
 
-/// The artifacts that a task still needs: its image until its container exists, and its files.
+/// The artifacts that a task still needs: its image until its container exists, and its files
+/// until it runs. Those of a writable directory may have to return after another version's.
 pub fn needed_by<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Artifact>> {
     let container = &task.spec.container;
     let image =
         (task.status.state <= TaskState::Ready).then(|| state.pushed_image(&container.image_ref()));
-    let archives = container
-        .archives()
-        .filter(move |_| task.status.state <= TaskState::Starting);
+    let state_of_task = task.status.state;
+    let archives = container.mounts.iter().filter_map(move |mount| {
+        let files = mount.files()?;
+        let may_return = files.mode != FilesMode::ReadOnly && !state_of_task.is_terminal();
+        (may_return || state_of_task <= TaskState::Starting).then_some(files.archive)
+    });
     image
         .flatten()
         .into_iter()

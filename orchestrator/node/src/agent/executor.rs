@@ -274,7 +274,7 @@ impl Executor {
             .await?;
         let _registered = self.hosts_files.register(&self.engine, task, id).await;
         let _admitted = self.volumes.admit(task, assignment).await?;
-        let _placed = self.artifacts.place_files(id, &task.spec.container).await?;
+        let _placed = self.artifacts.place_files(id, task).await?;
         // A reboot has removed the directory.
         self.proxy_mount(task)?;
         self.engine

@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 
 use orch_content::pack::SINGLE_FILE;
 use orch_content::unpack::{Update, Wanted};
+use orch_core::objects::Task;
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
 use orch_core::objects::task::ContainerSpec;
 use tokio::sync::RwLockReadGuard;
 
+use super::versions::Dropped;
 use super::{Artifacts, Progress};
 use crate::engine::{EngineError, SpecError};
 
@@ -100,8 +102,9 @@ impl Artifacts {
     pub(crate) async fn place_files(
         &self,
         id: &str,
-        spec: &ContainerSpec,
+        task: &Task,
     ) -> Result<Option<RwLockReadGuard<'_, ()>>, EngineError> {
+        let (spec, dropped) = (&task.spec.container, Dropped::at_start_of(task));
         if volumes(spec).next().is_none() {
             return Ok(None);
         }
@@ -116,7 +119,9 @@ impl Artifacts {
             let placing = async {
                 let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
                 let permit = self.volumes.acquire(name.clone()).await?;
-                let permit = self.install(name, &directory, wanted, permit).await?;
+                let permit = self
+                    .install(name, &directory, wanted, dropped, permit)
+                    .await?;
                 self.on_disk(move |_| {
                     let _permit = permit;
                     directory.expect_mount_points(&mount_points)?;

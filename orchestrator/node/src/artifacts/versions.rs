@@ -1,7 +1,7 @@
-//! Keeps the files of all versions that run on a writable directory's volume, and no others.
+//! Decides which files a writable directory's volume has while several versions run on it.
 //!
-//! The volume has the version of the task that has started last, and the files that only other
-//! running versions have. Those go when their last task has ended, and so does the last version.
+//! It has the version of the task that has started last. When the last task of that version has
+//! ended, as a one-off or a failed job does, it returns to one that still runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufReader};
@@ -11,6 +11,9 @@ use std::time::Duration;
 use orch_content::Digest;
 use orch_content::manifest::Manifest;
 use orch_content::unpack::{Directory, Wanted};
+use orch_core::networking::network::policy::ONE_OFF;
+use orch_core::objects::Task;
+use orch_core::objects::task::TaskOwner;
 use orchd_loops::long_round;
 
 use super::files::{volumes, wanted};
@@ -30,6 +33,26 @@ impl Mixed {
     }
 }
 
+/// What happens to the files that a version lacks, and that a running task's version has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dropped {
+    /// A deployed task must not run a migration, or import a module, that its commit has deleted.
+    Deleted,
+    /// A one-off, or a task that starts again in its container, takes nothing from the others.
+    Spared,
+}
+
+impl Dropped {
+    pub(super) fn at_start_of(task: &Task) -> Self {
+        let is_one_off = matches!(&task.owner, TaskOwner::Service { labels, .. } if labels.contains_key(ONE_OFF));
+        if is_one_off || task.container_origin.is_some() {
+            Self::Spared
+        } else {
+            Self::Deleted
+        }
+    }
+}
+
 fn archives(mounts: &[LiveMount]) -> BTreeSet<Digest> {
     mounts.iter().map(|mount| mount.files.archive).collect()
 }
@@ -42,6 +65,7 @@ impl Artifacts {
         name: &str,
         directory: &Directory,
         version: Wanted,
+        dropped: Dropped,
         permit: P,
     ) -> io::Result<P> {
         let (directory, asked) = (directory.clone(), directory.clone());
@@ -50,10 +74,15 @@ impl Artifacts {
             others = self.live_mounts(name).await?;
             others.retain(|mount| mount.files.archive != version.archive);
         }
-        let mut manifests = Vec::new();
-        for other in
-            BTreeMap::from_iter(others.iter().map(|it| (it.files.archive, it.files))).into_values()
-        {
+        let (mut manifests, mut spared) = (Vec::new(), BTreeMap::new());
+        if dropped == Dropped::Spared {
+            spared.extend(
+                others
+                    .iter()
+                    .map(|mount| (mount.files.archive, mount.files)),
+            );
+        }
+        for other in spared.into_values() {
             // A version whose archive is lost must not keep its successor from starting.
             match self.manifest(wanted(other)).await {
                 Ok(manifest) => manifests.push(manifest),
@@ -143,7 +172,7 @@ impl Artifacts {
             {
                 self.fetch_archive(&version, &|_| {}).await?;
                 let _permit = self
-                    .install(name, &volume.directory, version, permit)
+                    .install(name, &volume.directory, version, Dropped::Spared, permit)
                     .await?;
             }
         }

@@ -209,6 +209,7 @@ async fn ask_nodes(
         all.doubtful.extend(own.doubtful);
         all.unsent.extend(own.unsent);
         all.pending.extend(own.pending);
+        all.unsent_data.extend(own.unsent_data);
         all.written.extend(own.written);
     }
     Ok(all)

@@ -71,6 +71,8 @@ pub struct Outcome {
     pub conflicts: BTreeSet<String>,
     /// The files that differ from the volume's, but only fill a new one.
     pub unsent: BTreeSet<String>,
+    /// Those of them that a task has written.
+    pub unsent_data: BTreeSet<String>,
 }
 
 impl Outcome {
@@ -87,6 +89,7 @@ impl Outcome {
             lacking: Vec::new(),
             conflicts: BTreeSet::new(),
             unsent: BTreeSet::new(),
+            unsent_data: BTreeSet::new(),
         }
     }
 }
@@ -277,7 +280,7 @@ impl Subject<'_> {
         };
         let edited = Vec::from_iter(found.doubtful.into_iter().filter(is_edited));
         outcome.conflicts = found.conflicts.into_iter().chain(edited).collect();
-        outcome.unsent = found.unsent;
+        (outcome.unsent, outcome.unsent_data) = (found.unsent, found.unsent_data);
         outcome.unsent.retain(|key| {
             let is_stated = parents(key)
                 .chain([&**key])

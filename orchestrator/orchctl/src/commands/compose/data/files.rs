@@ -335,7 +335,7 @@ pub fn sync_advice(paths: &[String]) -> String {
         .iter()
         .map(|path| format!(" --sync {}", advice::quote(path)));
     let command = advice::compose(&format!("up -d{}", String::from_iter(flags)));
-    format!("run \"{command}\"")
+    format!("run \"{command}\", which also deploys the whole project")
 }
 
 /// How many paths a message names.

@@ -73,7 +73,15 @@ impl Files {
                     shown(key)
                 ));
             }
-            let paths = outcome.paths(key, &outcome.unsent);
+            // No hint may overwrite these, such as a database that the developer has too.
+            let data = outcome.paths(key, outcome.unsent.intersection(&outcome.unsent_data));
+            if let Some(files) = summary(&data) {
+                output::warn_once(&format!(
+                    "the cluster keeps what tasks have written to {files}, and does not get the \
+                     local changes. List such data under x-orch.data"
+                ));
+            }
+            let paths = outcome.paths(key, outcome.unsent.difference(&outcome.unsent_data));
             let Some(files) = summary(&paths) else {
                 continue;
             };
@@ -83,7 +91,7 @@ impl Files {
                 false => sync_advice(&paths[..paths.len().min(MAX_NAMED)]),
             };
             output::warn_once(&format!(
-                "{files} is not deployed, because what the project does not ship only fills a new \
+                "the cluster does not get {files}: what the project does not ship only fills a new \
                  volume. A file that is added to Git is shipped. To send it once, {remedy}"
             ));
         }

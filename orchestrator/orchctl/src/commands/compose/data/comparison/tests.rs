@@ -273,6 +273,11 @@ fn sync_of_single_files_overwrites_only_those_and_only_once() {
     world.task("echo task | tee a >db");
     world.edit("echo 2 | tee a db >env");
     assert_eq!(world.up(), r#"{"a"}"#);
+    let outcome = world.outcome(Intent::Deploy, None);
+    assert_eq!(
+        Vec::from_iter(&outcome.unsent - &outcome.unsent_data),
+        ["env"]
+    );
     let paths = ["a", "env"].map(str::to_owned).into();
     world.file_sync = Some(FileSync { id: 1, paths });
     let synced = world.outcome(Intent::Deploy, None);
