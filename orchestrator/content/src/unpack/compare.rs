@@ -113,6 +113,8 @@ pub(super) struct Step {
     pub new: New,
     pub found: Option<Metadata>,
     pub action: Action,
+    /// Whether it is a file that a sync overwrites, unless a task is using it.
+    pub is_synced: bool,
 }
 
 /// By key.
@@ -123,6 +125,8 @@ pub(super) fn compare(volume: &Path, record: &Record, manifest: &Manifest) -> io
     let root: OwnedFd = File::open(volume).map_err(at(volume))?.into();
     let keys = BTreeSet::from_iter(record.files.keys().chain(manifest.entries.keys()));
     let mut steps = Steps::new();
+    let sync = manifest.sync.as_ref();
+    let sync = sync.filter(|sync| !record.file_syncs.contains(&sync.id));
     for key in keys.into_iter().filter(|key| !key.is_empty()) {
         let base = record.base(key);
         let mut step = Step {
@@ -135,6 +139,7 @@ pub(super) fn compare(volume: &Path, record: &Record, manifest: &Manifest) -> io
             },
             found: None,
             action: Action::Keep,
+            is_synced: false,
         };
         let is_taken = |step: &Step| matches!(step.disk, Disk::Changed | Disk::AsNew);
         if parents(key).any(|parent| steps.get(parent).is_some_and(is_taken)) {
@@ -145,6 +150,9 @@ pub(super) fn compare(volume: &Path, record: &Record, manifest: &Manifest) -> io
             step.disk = step.observe(&root, &path, record);
         }
         step.action = decide(step.base, step.disk, step.new);
+        if sync.is_some_and(|sync| sync.covers(key)) {
+            step.sync();
+        }
         steps.insert(key.clone(), step);
     }
     spare_files_in_use(&root, &mut steps)?;
@@ -162,6 +170,17 @@ impl Base {
 }
 
 impl Step {
+    /// Treats a file that a task has left there like one that orchd has put there.
+    fn sync(&mut self) {
+        let is_file = matches!(self.new, New::Listed(new) if !new.is_directory());
+        if is_file && self.disk != Disk::Directory {
+            (self.is_synced, self.action) = (true, Action::Write);
+            if self.found.is_some() {
+                self.disk = Disk::Intact;
+            }
+        }
+    }
+
     fn observe(&self, root: &OwnedFd, path: &Path, record: &Record) -> Disk {
         let Some(found) = &self.found else {
             return Disk::Missing;
@@ -245,7 +264,11 @@ fn spare_files_in_use(root: &OwnedFd, steps: &mut Steps) -> io::Result<()> {
                 New::Listed(new) if is_at(new.content, root, &path_of(key), &found) => Disk::AsNew,
                 New::Listed(_) | New::Dropped | New::Lacking => Disk::Changed,
             };
-            step.action = decide(step.base, step.disk, step.new);
+            step.action = if step.is_synced {
+                Action::Conflict
+            } else {
+                decide(step.base, step.disk, step.new)
+            };
         }
     }
     Ok(())

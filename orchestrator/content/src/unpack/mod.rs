@@ -30,7 +30,7 @@ pub use record::{RECORD, Writes};
 use swap::Swap;
 
 use crate::at;
-use crate::manifest::{Comparison, FileSync, Manifest, Role, key, parents, path_of};
+use crate::manifest::{Comparison, Manifest, Role, key, parents, path_of};
 
 /// Bounds the time that a search for new files takes.
 const MAX_SEARCHED: usize = 500_000;
@@ -200,11 +200,6 @@ impl Directory {
             Err(error) => return swap.finish(&record).and(Err(error)),
         };
         overrule(&mut steps, record.is_new, is_sync, is_forced);
-        if let Some(sync) = &manifest.sync
-            && !record.file_syncs.contains(&sync.id)
-        {
-            overrule_files(&mut steps, &mut record, sync);
-        }
         let has_spared = spare(&mut steps, others);
         let written = steps.iter().filter(|(_, it)| it.action == Action::Write);
         let needed = written.flat_map(|(key, _)| parents(key).chain([key.as_str()]));
@@ -303,21 +298,6 @@ fn overrule(steps: &mut Steps, is_new: bool, is_sync: bool, is_forced: bool) {
     }
 }
 
-/// Treats what a task has left at the paths of a `sync` like the files that orchd has put there.
-fn overrule_files(steps: &mut Steps, record: &mut Record, sync: &FileSync) {
-    for (key, step) in steps.iter_mut().filter(|(key, _)| sync.covers(key)) {
-        let New::Listed(new) = step.new else {
-            continue;
-        };
-        match &step.found {
-            Some(found) if found.is_dir() || new.is_directory() => continue,
-            Some(_) => step.disk = Disk::Intact,
-            None => drop(record.files.remove(key)),
-        }
-        step.action = Action::Write;
-    }
-}
-
 /// Leaves out the deletions of files that `other` versions have. Returns whether there are any.
 fn spare(steps: &mut Steps, others: &[Manifest]) -> bool {
     let all = steps.len();
@@ -332,6 +312,10 @@ fn prepare(record: &mut Record, steps: &Steps) -> Vec<String> {
     let mut obsolete = Vec::new();
     for (key, step) in steps {
         let Some(found) = &step.found else {
+            // A file that a task has deleted returns only by a sync.
+            if step.is_synced {
+                record.files.remove(key);
+            }
             continue;
         };
         if step.disk == Disk::Intact || step.action == Action::Adopt {

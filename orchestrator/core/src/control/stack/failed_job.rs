@@ -9,14 +9,33 @@ use orch_project::plan::{Action, Effect, Plan};
 use orch_project::readiness::Goal;
 use orch_project::request::Verb;
 
+use super::history::is_one_shot;
+use super::{Submission, record};
 use crate::objects::{Service, StackPlan, TaskSpec};
-use crate::store::State;
+use crate::store::{State, Tx};
 
 /// Whether the last run of a job without a schedule has failed.
 pub(super) fn has_failed(state: &State, job: &Service) -> bool {
     let tasks = state.tasks_of(Some(&job.id));
     let newest = tasks.max_by_key(|task| task.meta.created_at);
     job.runs_once() && job.runs.is_none() && newest.is_some_and(|task| task.has_failed())
+}
+
+/// Keeps `start` from running the jobs of the deployments that a rollback to `target` undoes.
+pub(super) fn suspend_undone_jobs(tx: &mut Tx<'_>, rollback: &Submission, target: u64) {
+    let name = &rollback.stack;
+    let mut stack = record::current_stack(tx, name);
+    let undone = tx.history(name).filter(|entry| entry.key.number > target);
+    for changed in undone.flat_map(|entry| entry.changes.keys()) {
+        if !rollback.services.contains_key(changed)
+            && let Some(job) = tx.stack_service(name, changed)
+            && let Some(member) = stack.record.services.get_mut(changed)
+        {
+            // A failed one can be tried again by its name.
+            member.is_suspended |= is_one_shot(tx, job, &job.spec) && !has_failed(tx, job);
+        }
+    }
+    record::store(tx, stack);
 }
 
 /// The effect of a step that must not start its service or wait for it; `None` for all others.

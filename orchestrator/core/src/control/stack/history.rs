@@ -13,7 +13,7 @@ use orch_project::readiness::{Baseline, Goal, Readiness, judge};
 use orch_project::request::Verb;
 use orch_project::watch::START_TIMEOUT;
 
-use super::{DryRun, Submission, changes, failed_job, record};
+use super::{DryRun, Submission, changes};
 use crate::objects::service::{UpdateConfig, UpdateState};
 use crate::objects::{HistoryEntry, HistoryKey, Meta, Service, ServiceSpec, StackPlan};
 use crate::store::{ObjectKey, State, Tx};
@@ -40,24 +40,6 @@ pub(super) fn begin(tx: &mut Tx<'_>, stored: &StackPlan, submission: &Submission
     }
     let culprit = culprit(tx, submission);
     add(tx, stored, entry, culprit);
-}
-
-/// Keeps `start` from running the jobs of the deployments that a rollback to `target` undoes.
-pub(super) fn suspend_undone_jobs(tx: &mut Tx<'_>, rollback: &Submission, target: u64) {
-    let name = &rollback.stack;
-    let mut stack = record::current_stack(tx, name);
-    let undone = tx.history(name).filter(|entry| entry.key.number > target);
-    for changed in undone.flat_map(|entry| entry.changes.keys()) {
-        if !rollback.services.contains_key(changed)
-            && let Some(job) = tx.stack_service(name, changed)
-            && let Some(member) = stack.record.services.get_mut(changed)
-        {
-            // A failed one can be tried again by its name.
-            member.is_suspended |=
-                is_one_shot(tx, job, &job.spec) && !failed_job::has_failed(tx, job);
-        }
-    }
-    record::store(tx, stack);
 }
 
 /// Whether a `restart` is a deployment too. A rollback would otherwise skip the version before it.

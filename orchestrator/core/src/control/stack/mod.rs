@@ -324,7 +324,7 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
         &submission.request.dependencies,
     )?;
     if let Some(target) = submission.origin.rollback_to {
-        history::suspend_undone_jobs(tx, submission, target);
+        failed_job::suspend_undone_jobs(tx, submission, target);
     }
     if tried.is_deployment() || history::restarts_with_new_files(tx, &submission.stack, &dry_run) {
         history::begin(tx, &stored, submission, &dry_run);

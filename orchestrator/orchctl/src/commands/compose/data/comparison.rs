@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use orch_content::Blob;
 use orch_content::manifest::{FileSync, Manifest, is_of_git, parents};
 use orch_content::pack::Tree;
@@ -153,13 +153,17 @@ impl Subject<'_> {
             let none = Manifest::default();
             outcome.changes = (scan.manifest).changes(earlier.as_ref().unwrap_or(&none), is_exact);
         }
+        scan.manifest.sync.clone_from(&self.sync);
         let is_idle = self
             .meet(remote, &scan, earlier.as_ref(), &mut outcome)
             .await?;
-        if let Some(sync) = &self.sync {
-            outcome.conflicts.retain(|key| !sync.covers(key));
-            outcome.unsent.retain(|key| !sync.covers(key));
-            scan.manifest.sync = Some(sync.clone());
+        let mut conflicts = outcome.conflicts.iter();
+        if let Some(key) = conflicts.find(|key| self.sync.iter().any(|sync| sync.covers(key))) {
+            bail!(
+                "--sync cannot overwrite {key}, because a task has it open for writing or it has a \
+                 journal: run \"{}\" first",
+                advice::compose("stop")
+            );
         }
         if self.stays(remote, &scan, outcome.changes.is_empty(), is_idle) {
             outcome.shipment = self.kept().shipment;

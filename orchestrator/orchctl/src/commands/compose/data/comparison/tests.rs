@@ -106,6 +106,10 @@ impl World {
     }
 
     fn outcome(&self, intent: Intent, sync: Option<u64>) -> Outcome {
+        self.try_outcome(intent, sync).unwrap()
+    }
+
+    fn try_outcome(&self, intent: Intent, sync: Option<u64>) -> Result<Outcome> {
         let directory = Directory {
             is_writable: self.is_writable,
             stated: self.stated,
@@ -137,7 +141,7 @@ impl World {
             intent,
             sync: self.file_sync.clone(),
         };
-        subject.compare(self).now_or_never().unwrap().unwrap()
+        subject.compare(self).now_or_never().unwrap()
     }
 
     /// Returns `deployed`, `kept` or the conflicts.
@@ -280,6 +284,13 @@ fn sync_of_single_files_overwrites_only_those_and_only_once() {
     );
     let paths = ["a", "env"].map(str::to_owned).into();
     world.file_sync = Some(FileSync { id: 1, paths });
+    world.task("touch env-wal");
+    let refusal = world.try_outcome(Intent::Deploy, None).err().unwrap();
+    assert!(
+        refusal.to_string().contains("cannot overwrite env"),
+        "{refusal}"
+    );
+    world.task("rm env-wal");
     let synced = world.outcome(Intent::Deploy, None);
     assert_eq!(world.up(), "deployed");
     assert_eq!(world.files(), "a:2 db:task env:2");
