@@ -44,7 +44,10 @@ pub(super) enum Dropped {
 
 impl Dropped {
     pub(super) fn at_start_of(task: &Task) -> Self {
-        let is_one_off = matches!(&task.owner, TaskOwner::Service { labels, .. } if labels.contains_key(ONE_OFF));
+        let is_one_off = match &task.owner {
+            TaskOwner::Service { labels, .. } => labels.contains_key(ONE_OFF),
+            TaskOwner::Attachment { .. } => false,
+        };
         if is_one_off || task.container_origin.is_some() {
             Self::Spared
         } else {
