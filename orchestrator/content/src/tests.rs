@@ -1,5 +1,6 @@
 //! Tests of image archives and file archives.
 
+mod company;
 mod comparison;
 mod store;
 

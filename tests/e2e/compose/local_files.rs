@@ -104,9 +104,11 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
             mkdir -p config/a static; echo 1 | tee config/a/b config/a/old config/c >static/page
             orchctl compose up -d
             mv config/a/old config/a/new
-            orchctl compose run --rm -T test ls /work/a/new /work/a/old
+            orchctl compose run --rm -T test sh -c 'cat /work/a/new && ! cat /work/a/old'
             await_names "after run" "b old"
-            echo 2 >config/a/b; orchctl compose up -d app; show second; names mixed
+            echo 2 >config/a/b; orchctl compose up -d app; show second
+            echo "mixed: $(inside app sh -c 'cd /config/a; cat new; cat old || echo no' | xargs)," \
+                "$(inside worker sh -c 'cd /part; cat old; cat new || echo no' | xargs)."
             inside worker sh -c 'echo lost >/work/a/b' || echo "a pin is read-only"
             inside worker sh -c 'echo shared >/work/upload'; inside app cat /config/upload
             echo 3 | tee config/a/b >config/c; orchctl compose restart app; show third
@@ -122,8 +124,54 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
         ];
         contains(&said, &versions)?;
         contains(&said, &["back: 1 1, 1 1, 1.", "all: 3 3, 3 3, 3."])?;
-        contains(&said, &["mixed: b new.", "back: b old.", "all: b new."])?;
+        contains(
+            &said,
+            &["mixed: 1 no, 1 no.", "back: b old.", "all: b new."],
+        )?;
         contains(&said, &["is read-only", "shared", "no pin"])
+    })
+}
+
+#[test]
+fn old_tasks_see_nothing_of_a_one_off_or_of_another_services_version() -> Result<()> {
+    in_lab(Options::swarm(1), |stage| {
+        let host = stage.host(1)?;
+        let project = project(host, "edits")?;
+        let script = r#"exec </dev/null
+            export COMPOSE_FILE=docker-compose.yml:worker.yml
+            inside() { orchctl compose exec -T "$1" sh -c "cd $2; $3" 2>/dev/null; }
+            look='cat top link new pkg/x lib/k* lib/gone/y; ls lib; test -x tool && echo runs'
+            show() { echo "$1: $(inside $2 $3 "$look" | xargs)."; }
+            mkdir -p config/a config/lib/gone config/lib/data static; cd config
+            echo 1 | tee a/b top other tool lib/keep lib/gone/y lib/data/z >../static/page
+            chmod +x tool; ln -s top link; cd ..
+            orchctl compose up -d; show first worker /work
+            cd config; rm -r top lib/gone; mkdir pkg; chmod -x tool; ln -sf other link
+            echo 2 | tee other new pkg/x lib/keep >lib/known; cd ..
+            job=$(orchctl compose run -d --no-deps test sh -c 'echo formatted >>/work/other
+                until [ -e /work/end ]; do sleep 0.1; done')
+            show "during run" worker /work
+            inside worker /work 'echo upload >lib/data/photo; touch end'; docker wait $job
+            until inside worker /work 'touch lib/probe && rm lib/probe'; do sleep 0.2; done
+            show "after run" worker /work; inside worker /work 'cat other other.conflict-*' | xargs
+            orchctl compose up -d app; show old worker /work; show new app /config
+            rm config/lib/keep; orchctl compose up -d app; show older worker /work
+            inside app /config 'cat lib/data/photo'
+            orchctl compose up -d
+            until inside app /config '! test -L top'; do sleep 0.2; done
+            show last worker /work"#;
+        let said = stage.typed(host, &project, script)?;
+        for moment in ["first", "during run", "after run", "old", "older"] {
+            contains(&said, &[&format!("{moment}: 1 1 1 1 data gone keep runs.")])?;
+        }
+        contains(
+            &said,
+            &[
+                "new: 2 2 2 2 2 data keep known.",
+                "last: 2 2 2 2 data known.",
+            ],
+        )?;
+        contains(&said, &["1 2 formatted", "upload"])
     })
 }
 

@@ -6,9 +6,11 @@
 //! Root writes here while containers may replace any directory with a symbolic link. Every path is
 //! therefore resolved by `openat2(2)`, which follows none.
 
+mod company;
 pub(crate) mod compare;
 mod details;
 mod extract;
+mod provisional;
 mod record;
 mod swap;
 
@@ -22,15 +24,17 @@ use orch_units::Digest;
 use rustix::fs::{self as sys, Mode, OFlags};
 use rustix::io::Errno;
 
-use compare::{Action, Base, Disk, New, Steps, compare};
+pub use company::{ABSENT, Changes, Company};
+use compare::{Action, Disk, New, Steps, compare};
 use details::{Details, entries};
 use extract::{open_entry, open_parent};
+use provisional::{Provisional, conflict_name};
 use record::{Files, Record, Stamp};
 pub use record::{RECORD, Writes};
 use swap::Swap;
 
 use crate::at;
-use crate::manifest::{Comparison, Manifest, Role, key, parents, path_of};
+use crate::manifest::{Comparison, Manifest, Role, key, parents};
 
 /// Bounds the time that a search for new files takes.
 const MAX_SEARCHED: usize = 500_000;
@@ -157,7 +161,15 @@ impl Directory {
                 && !record.has(path, found)
                 && !record.details.as_ref().is_some_and(is_mount_point)
         });
-        let keys = written.map(|(path, _)| key(&path));
+        // The next update gives the one-off's own files these names.
+        let provisional = &record.provisional;
+        let keys = written.map(|(path, found)| {
+            if provisional.returns && provisional.keys.contains(&key(&path)) {
+                key(&conflict_name(&path, &found))
+            } else {
+                key(&path)
+            }
+        });
         Ok(keys.take(Comparison::MAX_WRITTEN).collect())
     }
 
@@ -167,20 +179,26 @@ impl Directory {
         wanted: &Wanted,
         archive: impl Fn() -> io::Result<R>,
     ) -> io::Result<()> {
-        self.update_beside(wanted, archive, &[], |_, install| install())
+        self.update_beside(wanted, archive, &Company::default(), |_, install| install())
     }
 
-    /// The same while other tasks run. No file of the `others` is deleted. `around`
-    /// calls the step that puts the files in place, and gets the shipped files that this replaces.
+    /// The same while other tasks run. `around` calls the step that makes the changes.
     pub fn update_beside<R: Read>(
         &self,
         wanted: &Wanted,
         archive: impl Fn() -> io::Result<R>,
-        others: &[Manifest],
-        around: impl FnOnce(&[PathBuf], &dyn Fn() -> io::Result<()>) -> io::Result<()>,
+        company: &Company,
+        around: impl FnOnce(&Changes, &dyn Fn() -> io::Result<()>) -> io::Result<()>,
     ) -> io::Result<()> {
         let swap = Swap::open(&self.0)?;
         let mut record = self.recover(&swap)?;
+        if record.archive != wanted.archive && wanted.update == Update::UnlessWritten {
+            provisional::set_aside(&self.0, &mut record)?;
+        }
+        if !company.is_one_off && !record.provisional.keys.is_empty() {
+            record.provisional = Provisional::default();
+            record.save(&self.0)?;
+        }
         if !needs(&record, wanted) {
             return Ok(());
         }
@@ -200,25 +218,33 @@ impl Directory {
             Err(error) => return swap.finish(&record).and(Err(error)),
         };
         overrule(&mut steps, record.is_new, is_sync, is_forced);
-        let has_spared = spare(&mut steps, others);
+        let spared = company::spare(&self.0, &record, &mut steps, company)?;
         let written = steps.iter().filter(|(_, it)| it.action == Action::Write);
         let needed = written.flat_map(|(key, _)| parents(key).chain([key.as_str()]));
         let needed = BTreeSet::from_iter(needed);
         staged.retain(|key, _| needed.contains(key.as_str()));
         let details = swap.keep_access(&record)?;
         swap.retain(&staged)?;
+        staged.extend(swap.stage_placeholders(&spared.placeholders)?);
         (record.archive, record.staged) = (Digest::LOWEST, staged);
         record.is_complete &= is_sync;
         let obsolete = prepare(&mut record, &steps);
         record.save(&self.0)?;
-        swap.remove(&obsolete, &record)?;
-        around(&replaced(&steps), &|| swap.install(&record, is_forced))?;
+        around(&spared.changes, &|| {
+            swap.remove(&obsolete, &record)?;
+            swap.install(&record, is_forced)
+        })?;
         swap.finish(&record)?;
-        let placed = record.settle(&self.0)?.into_iter().collect();
+        let placed = record.settle_with(&self.0, &spared.placeholders)?;
+        if company.is_one_off && !record.is_new {
+            let shipped = placed.iter().filter(|key| steps.contains_key(*key));
+            record.provisional.keys.extend(shipped.cloned());
+            record.provisional.returns = !company.old_roots.is_empty();
+        }
         conclude(&mut record, (&steps, &manifest), &placed, &details);
         (record.archive, record.sync) = (wanted.archive, record.sync.max(wanted.sync));
         (record.is_complete, record.is_new) = (true, false);
-        record.has_spared = has_spared;
+        record.has_spared = spared.is_any;
         record.file_syncs.extend(manifest.sync.map(|sync| sync.id));
         record.save(&self.0)
     }
@@ -260,6 +286,7 @@ impl Directory {
             staged: Files::new(),
             details: None,
             has_spared: false,
+            provisional: Provisional::default(),
             file_syncs: BTreeSet::new(),
         })
     }
@@ -270,18 +297,6 @@ fn needs(record: &Record, wanted: &Wanted) -> bool {
         || wanted.sync > record.sync
         || ((record.archive != wanted.archive || record.has_spared)
             && wanted.update != Update::Never)
-}
-
-/// The shipped files that get another content, and that no task has changed.
-fn replaced(steps: &Steps) -> Vec<PathBuf> {
-    let replaced = steps.iter().filter(|(_, step)| {
-        let New::Listed(new) = step.new else {
-            return false;
-        };
-        let is_same = matches!(step.base, Base::Listed(old) if old.content == new.content);
-        step.action == Action::Write && step.disk == Disk::Intact && new.is_shipped() && !is_same
-    });
-    replaced.map(|(key, _)| path_of(key)).collect()
 }
 
 /// A new volume gets all files, and so does a sync, which deletes none. A forced update writes all
@@ -296,15 +311,6 @@ fn overrule(steps: &mut Steps, is_new: bool, is_sync: bool, is_forced: bool) {
             New::Listed(_) | New::Dropped | New::Lacking => step.action,
         };
     }
-}
-
-/// Leaves out the deletions of files that `other` versions have. Returns whether there are any.
-fn spare(steps: &mut Steps, others: &[Manifest]) -> bool {
-    let all = steps.len();
-    steps.retain(|key, step| {
-        step.action != Action::Delete || !others.iter().any(|other| other.entries.contains_key(key))
-    });
-    steps.len() < all
 }
 
 /// Records the files that have the right content under another stamp. Returns the keys to remove.

@@ -8,15 +8,17 @@ use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{self as sys, AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 
+use super::company::ABSENT;
 use super::compare::find;
 use super::details::{Details, entries};
 use super::extract::{extract, open_entry, open_parent};
+use super::provisional::conflict_name;
 use super::record::{Files, Record, Stamp};
 use crate::manifest::{key, path_of};
 use crate::{at, open_for_writing};
@@ -74,6 +76,18 @@ impl Swap {
         Ok(())
     }
 
+    /// Stages a link to [`ABSENT`] for each key.
+    pub(super) fn stage_placeholders(&self, keys: &[String]) -> io::Result<Files> {
+        let mut staged = Files::new();
+        for key in keys {
+            let path = self.incoming.join(path_of(key));
+            fs::create_dir_all(path.with_file_name(""))?;
+            symlink(ABSENT, &path)?;
+            staged.insert(key.clone(), Stamp::of(&fs::symlink_metadata(path)?));
+        }
+        Ok(staged)
+    }
+
     /// What the volume has at these keys.
     fn listing<'a>(&self, keys: impl Iterator<Item = &'a String>) -> io::Result<Listing> {
         let mut listing = Listing::new();
@@ -115,6 +129,10 @@ impl Swap {
         }
         let mut directories = Listing::new();
         for (path, staged) in list(&self.incoming) {
+            // A directory that has only placeholders stays as it is.
+            if !record.staged.contains_key(&key(&path)) {
+                continue;
+            }
             let (parent, name) = match open_parent(&self.root, &path) {
                 Err(error) if !is_forced && is_displaced(&error) => continue,
                 opened => opened.map_err(at(&path))?,
@@ -194,8 +212,7 @@ impl Swap {
         // Tasks have written to both versions of these.
         for (path, metadata) in self.written(aside, record)? {
             if let Ok((parent, name)) = open_parent(&self.root, &path) {
-                let mut name = name.to_owned();
-                name.push(format!(".conflict-{}", metadata.ino()));
+                let name = conflict_name(Path::new(name), &metadata);
                 let flags = RenameFlags::NOREPLACE;
                 sys::renameat_with(sys::CWD, aside.join(&path), parent, name, flags)?;
             }

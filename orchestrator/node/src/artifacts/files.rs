@@ -3,18 +3,19 @@
 //! They are fetched while the task is prepared, and copied just before it starts: by then its
 //! predecessor has stopped, and cannot write any more.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use orch_content::pack::SINGLE_FILE;
 use orch_content::unpack::{Update, Wanted};
+use orch_core::networking::network::policy::ONE_OFF;
 use orch_core::objects::Task;
 use orch_core::objects::mount::{Mount, MountSource};
 use orch_core::objects::options::files::{FilesMode, VolumeFiles};
-use orch_core::objects::task::ContainerSpec;
-use tokio::sync::RwLockReadGuard;
+use orch_core::objects::task::{ContainerSpec, TaskOwner};
 
-use super::versions::Dropped;
+use super::versions::Turn;
 use super::{Artifacts, Progress};
 use crate::engine::{EngineError, SpecError};
 
@@ -103,14 +104,26 @@ impl Artifacts {
         &self,
         id: &str,
         task: &Task,
-    ) -> Result<Option<RwLockReadGuard<'_, ()>>, EngineError> {
-        let (spec, dropped) = (&task.spec.container, Dropped::at_start_of(task));
+    ) -> Result<Vec<Turn>, EngineError> {
+        let spec = &task.spec.container;
+        let is_one_off = matches!(&task.owner,
+            TaskOwner::Service { labels, .. } if labels.contains_key(ONE_OFF));
+        let mut turns = Vec::new();
         if volumes(spec).next().is_none() {
-            return Ok(None);
+            return Ok(turns);
         }
         let targets = self.engine.mount_points(id).await?;
         self.fetch_files(spec, &|_| {}).await?;
-        let starting = self.starts.read().await;
+        // By name, so that no two containers wait for each other.
+        let by_name = volumes(spec).map(|(mount, name, wanted)| (name, (mount, wanted.archive)));
+        for (name, (mount, archive)) in BTreeMap::from_iter(by_name) {
+            turns.push(
+                self.turns
+                    .take(name, archive)
+                    .await
+                    .map_err(failed(mount))?,
+            );
+        }
         for (mount, name, wanted) in Vec::from_iter(volumes(spec)) {
             let volume = self.engine.volume(name).await?;
             let mount_points =
@@ -120,7 +133,7 @@ impl Artifacts {
                 let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
                 let permit = self.volumes.acquire(name.clone()).await?;
                 let permit = self
-                    .install(name, &directory, wanted, dropped, permit)
+                    .install(name, &directory, wanted, is_one_off, permit)
                     .await?;
                 self.on_disk(move |_| {
                     let _permit = permit;
@@ -133,7 +146,7 @@ impl Artifacts {
             };
             placing.await.map_err(failed(mount))?;
         }
-        Ok(Some(starting))
+        Ok(turns)
     }
 
     pub(super) async fn fetch_archive(

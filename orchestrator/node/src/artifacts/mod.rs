@@ -5,8 +5,8 @@
 //! | `download` | fetches blobs from a manager, which relays them from the nodes that have them |
 //! | `image` | puts a task's image into the engine |
 //! | `files` | puts a task's files into its volumes |
-//! | `pins` | lets running tasks keep the files that an update replaces |
-//! | `versions` | keeps the files of all versions that run on a volume, and no others |
+//! | `pins` | lets running tasks keep the files that an update changes |
+//! | `versions` | gives a shared volume the files of a version that runs on it |
 //! | `keeper` | keeps the assigned copies, and reports them |
 //! | `sweep` | deletes what `orch_core::tasks::agent::holdings` allows |
 
@@ -25,7 +25,7 @@ use orch_content::{Digest, Store};
 use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Problem;
 use orchd_link::ManagerClient;
-use tokio::sync::{Notify, RwLock, watch};
+use tokio::sync::{Notify, watch};
 
 pub use download::{BLOBS_PATH, TASK_IMAGES_PATH};
 pub use image::local_reference;
@@ -55,8 +55,7 @@ pub(crate) struct Artifacts {
     loads: Locks<Digest>,
     volumes: Locks<String>,
     mixed: versions::Mixed,
-    /// Read from the placing of a container's files until it runs.
-    starts: Arc<RwLock<()>>,
+    turns: versions::Turns,
     /// Wakes the keeper when there is something new to report.
     changed: Arc<Notify>,
 }
@@ -77,7 +76,7 @@ impl Artifacts {
             loads: Locks::default(),
             volumes: Locks::default(),
             mixed: versions::Mixed::default(),
-            starts: Arc::default(),
+            turns: versions::Turns::default(),
             changed: Arc::default(),
         }
     }

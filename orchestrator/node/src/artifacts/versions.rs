@@ -4,21 +4,19 @@
 //! ended, as a one-off or a failed job does, it returns to one that still runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufReader};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use orch_content::Digest;
-use orch_content::manifest::Manifest;
-use orch_content::unpack::{Directory, Wanted};
-use orch_core::networking::network::policy::ONE_OFF;
-use orch_core::objects::Task;
-use orch_core::objects::task::TaskOwner;
+use orch_content::unpack::{Company, Directory, Wanted};
 use orchd_loops::long_round;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::files::{volumes, wanted};
 use super::{Artifacts, pins};
 use crate::engine::LiveMount;
+use crate::locks::Locks;
 
 /// How often the tasks of a volume with several versions are listed.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -33,26 +31,33 @@ impl Mixed {
     }
 }
 
-/// What happens to the files that a version lacks, and that a running task's version has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dropped {
-    /// A deployed task must not run a migration, or import a module, that its commit has deleted.
-    Deleted,
-    /// A one-off, or a task that starts again in its container, takes nothing from the others.
-    Spared,
+/// Lets one version at a time start its containers on a volume. The engine does not list a
+/// container that has its files and is about to start, so it would get no pins.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Turns {
+    locks: Locks<String>,
+    held: Arc<Mutex<Held>>,
 }
 
-impl Dropped {
-    pub(super) fn at_start_of(task: &Task) -> Self {
-        let is_one_off = match &task.owner {
-            TaskOwner::Service { labels, .. } => labels.contains_key(ONE_OFF),
-            TaskOwner::Attachment { .. } => false,
-        };
-        if is_one_off || task.container_origin.is_some() {
-            Self::Spared
-        } else {
-            Self::Deleted
+/// By volume and archive.
+type Held = BTreeMap<(String, Digest), Weak<OwnedSemaphorePermit>>;
+
+/// The containers of one version share it.
+pub(crate) type Turn = Arc<OwnedSemaphorePermit>;
+
+impl Turns {
+    pub(super) async fn take(&self, volume: &str, archive: Digest) -> io::Result<Turn> {
+        let key = (volume.to_owned(), archive);
+        let held = || self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = held().get(&key).and_then(Weak::upgrade);
+        if let Some(turn) = shared {
+            return Ok(turn);
         }
+        let turn = Arc::new(self.locks.acquire(volume.to_owned()).await?);
+        let mut held = held();
+        held.retain(|_, turn| turn.strong_count() > 0);
+        held.insert(key, Arc::downgrade(&turn));
+        Ok(turn)
     }
 }
 
@@ -68,39 +73,32 @@ impl Artifacts {
         name: &str,
         directory: &Directory,
         version: Wanted,
-        dropped: Dropped,
+        is_one_off: bool,
         permit: P,
     ) -> io::Result<P> {
         let (directory, asked) = (directory.clone(), directory.clone());
-        let mut others = Vec::new();
-        if self.on_disk(move |_| asked.is_outdated(&version)).await? {
-            others = self.live_mounts(name).await?;
-            others.retain(|mount| mount.files.archive != version.archive);
+        let is_outdated = self.on_disk(move |_| asked.is_outdated(&version)).await?;
+        let (mut current, mut old) = (Vec::new(), Vec::new());
+        if is_outdated {
+            let live = self.live_mounts(name).await?.into_iter();
+            (current, old) = live.partition(|mount| mount.files.archive == version.archive);
         }
-        let (mut manifests, mut spared) = (Vec::new(), BTreeMap::new());
-        if dropped == Dropped::Spared {
-            spared.extend(
-                others
-                    .iter()
-                    .map(|mount| (mount.files.archive, mount.files)),
-            );
-        }
-        for other in spared.into_values() {
-            // A version whose archive is lost must not keep its successor from starting.
-            match self.manifest(wanted(other)).await {
-                Ok(manifest) => manifests.push(manifest),
-                Err(error) => tracing::warn!(%error, name, "cannot spare a running task's files"),
-            }
-        }
-        if !others.is_empty() {
-            let all = &archives(&others) | &BTreeSet::from([version.archive]);
+        if !old.is_empty() {
+            let all = &archives(&old) | &BTreeSet::from([version.archive]);
             self.mixed.lock().insert(name.to_owned(), all);
         }
+        let company = Company {
+            old_roots: old.iter().map(|mount| mount.subpath.clone()).collect(),
+            is_one_off,
+        };
         self.on_disk(move |store| {
             let archive = || store.open(&version.archive);
-            directory.update_beside(&version, archive, &manifests, |replaced, install| {
-                pins::keep_files(&directory.0, &others, replaced, install)
+            directory.update_beside(&version, archive, &company, |changes, install| {
+                pins::keep_files(&directory.0, &old, changes, install)
             })?;
+            if is_outdated {
+                pins::release(&directory.0, &current, &old)?;
+            }
             Ok(permit)
         })
         .await
@@ -111,19 +109,6 @@ impl Artifacts {
             .live_mounts(name)
             .await
             .map_err(io::Error::other)
-    }
-
-    async fn manifest(&self, version: Wanted) -> io::Result<Manifest> {
-        let read = || {
-            self.on_disk(move |store| Manifest::read(BufReader::new(store.open(&version.archive)?)))
-        };
-        match read().await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.fetch_archive(&version, &|_| {}).await?;
-                read().await
-            }
-            read => read,
-        }
     }
 
     /// Never ends by itself.
@@ -140,11 +125,17 @@ impl Artifacts {
                 }
             }
         }
+        let mut failing = BTreeSet::new();
         loop {
             let names = Vec::from_iter(self.mixed.lock().keys().cloned());
+            failing.retain(|name| names.contains(name));
             for name in names {
-                if let Err(error) = long_round(self.drop_ended_versions(&name)).await {
-                    tracing::debug!(%error, name, "cannot remove an ended version's files yet");
+                match long_round(self.drop_ended_versions(&name)).await {
+                    Ok(()) => drop(failing.remove(&name)),
+                    Err(error) if failing.insert(name.clone()) => {
+                        tracing::warn!(%error, name, "cannot remove an ended version's files; will retry");
+                    }
+                    Err(_) => {}
                 }
             }
             tokio::time::sleep(INTERVAL).await;
@@ -156,35 +147,46 @@ impl Artifacts {
         if known.len() > 1 && archives(&self.live_mounts(name).await?) == known {
             return Ok(());
         }
-        // The engine does not list a container yet that has its files and is about to start.
-        let Ok(_no_starts) = self.starts.try_write() else {
+        let Some(turn) = self.turns.locks.try_acquire(name.to_owned()) else {
             return Ok(());
         };
-        let permit = self.volumes.acquire(name.to_owned()).await?;
+        let permit = (turn, self.volumes.acquire(name.to_owned()).await?);
         let live = self.live_mounts(name).await?;
-        let volume = self.engine.volume(name).await.map_err(io::Error::other)?;
-        if let (Some(volume), Some(newest)) = (volume, live.first()) {
-            let directory = volume.directory.clone();
-            let present = self.on_disk(move |_| directory.archive()).await?;
-            let kept = live.iter().find(|mount| mount.files.archive == present);
-            let version = wanted(kept.unwrap_or(newest).files);
-            let directory = volume.directory.clone();
-            if self
-                .on_disk(move |_| directory.is_outdated(&version))
-                .await?
-            {
-                self.fetch_archive(&version, &|_| {}).await?;
-                let _permit = self
-                    .install(name, &volume.directory, version, Dropped::Spared, permit)
-                    .await?;
-            }
-        }
         let running = archives(&live);
+        let volume = self.engine.volume(name).await.map_err(io::Error::other)?;
+        let _permit = match volume {
+            Some(volume) => self.restore(name, volume.directory, live, permit).await?,
+            None => permit,
+        };
         if running.len() > 1 {
             self.mixed.lock().insert(name.to_owned(), running);
         } else {
             self.mixed.lock().remove(name);
         }
         Ok(())
+    }
+
+    /// Gives a volume a version that one of its `live` mounts has, and removes needless pins.
+    async fn restore<P: Send + 'static>(
+        &self,
+        name: &str,
+        directory: Directory,
+        live: Vec<LiveMount>,
+        permit: P,
+    ) -> io::Result<P> {
+        let asked = directory.clone();
+        let present = self.on_disk(move |_| asked.archive()).await?;
+        let kept = live.iter().find(|mount| mount.files.archive == present);
+        if let Some(version) = kept.or(live.first()).map(|mount| wanted(mount.files)) {
+            let asked = directory.clone();
+            if self.on_disk(move |_| asked.is_outdated(&version)).await? {
+                self.fetch_archive(&version, &|_| {}).await?;
+                return self.install(name, &directory, version, false, permit).await;
+            }
+        }
+        let (current, old): (Vec<_>, Vec<_>) =
+            live.into_iter().partition(|it| it.files.archive == present);
+        self.on_disk(move |_| pins::release(&directory.0, &current, &old).map(|()| permit))
+            .await
     }
 }
