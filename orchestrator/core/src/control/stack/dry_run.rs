@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use orch_common::labels::endpoint::OPTION_PREFIX;
 use orch_project::Names;
-use orch_project::plan::{Action, Kind, Plan};
+use orch_project::plan::{Action, Effect, Kind, Plan};
 use orch_project::request::Verb;
 
 use super::branch::{self, Branching};
@@ -14,7 +15,7 @@ use crate::base::time::Timestamp;
 use crate::control::{ControlError, StackPart, check_service, planned_spec_warnings};
 use crate::networking::allocate::fixed;
 use crate::objects::stack::PlannedService;
-use crate::objects::{Artifact, Meta, PlanInput, StackPlan};
+use crate::objects::{Artifact, Meta, PlanInput, ServiceSpec, StackPlan};
 use crate::store::{Entropy, State, Tx};
 
 /// What a request would do if nothing had to be waited for.
@@ -69,7 +70,8 @@ impl Submission {
         for (name, service) in &tried.services {
             let mut refusals = tried.refusals.iter();
             if !refusals.any(|refusal| refusal.kind == Kind::Service && refusal.name == *name)
-                && let Err(error) = check_service(&tried.after, &service.spec)
+                && let Err(error) =
+                    check_service(&tried.after, &as_deployed(&tried.plan, &service.spec))
             {
                 let (kind, name) = (Kind::Service, name.clone());
                 tried.refusals.push(Refusal { kind, name, error });
@@ -148,6 +150,30 @@ impl Submission {
     }
 }
 
+/// The service of `compose run` is only the model of its one-off, which publishes no port.
+fn as_deployed(plan: &Plan, spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    if plan.verb == Verb::Run && !plan.steps.iter().any(|step| step.name == spec.name) {
+        spec.endpoint.ports.clear();
+        let (labels, of_port) = (spec.labels.iter(), format!("{OPTION_PREFIX}publish."));
+        let others = labels.filter(|(key, _)| !key.starts_with(&of_port));
+        spec.labels = others
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
+    }
+    spec
+}
+
+/// The effect of a step that removes an object once the services' tasks have ended.
+fn try_removal(tx: &Tx<'_>, stored: &StackPlan, input: &PlanInput, index: usize) -> Option<Effect> {
+    let mut entropy = Entropy::from_seed(tx.now().as_nanos());
+    let mut copy = Tx::new(tx, tx.now(), &mut entropy);
+    if let Some(network) = tx.network_by_name(&stored.plan.steps[index].name) {
+        replacement::assume_exits(&mut copy, &network.id);
+    }
+    steps::begin(&mut copy, stored, input, index).ok()?.effect
+}
+
 /// Notes the effect of a step that changes an object. Fails if the caller may not delete a volume.
 fn try_step(
     tx: &mut Tx<'_>,
@@ -165,6 +191,12 @@ fn try_step(
         Kind::Service
     } else if matches!(step.action, Action::RemoveVolumes(_)) {
         return steps::begin(tx, stored, input, index).map(|_| None);
+    } else if matches!(
+        step.action,
+        Action::Remove(Kind::Network | Kind::Secret | Kind::Config)
+    ) {
+        stored.plan.steps[index].effect = try_removal(tx, stored, input, index);
+        return Ok(None);
     } else {
         return Ok(None);
     };

@@ -7,6 +7,7 @@ use orch_project::mounts::Mount as Row;
 use orch_project::record::{OwnedVolume, Record};
 use orch_project::request::Deployment;
 
+use crate::control::ControlError;
 use crate::control::stack::branch::places;
 use crate::control::stack::record::without_driver;
 use crate::objects::mount::{Mount, MountSource};
@@ -62,6 +63,33 @@ pub(super) fn refusals(
         }
     }
     refusals
+}
+
+/// Refuses a `stack deploy` that would take a Compose project's service off its data. Only the
+/// project's own files can consent to that.
+pub(super) fn check_stack(
+    state: &State,
+    stack: &str,
+    input: &PlanInput,
+) -> Result<(), ControlError> {
+    for (name, planned) in &input.services {
+        let deployed = state.stack_service(stack, name);
+        let Some(deployed) = deployed.filter(|service| service.spec.is_of_project()) else {
+            continue;
+        };
+        let source = |mount| without_driver(mount).source;
+        let kept = Vec::from_iter(planned.spec.task.container.mounts.iter().map(source));
+        let mut mounts = deployed.spec.task.container.mounts.iter();
+        if let Some(lost) = mounts.find(|it| it.holds_state() && !kept.contains(&source(it))) {
+            return Err(ControlError::FailedPrecondition(format!(
+                "service {name} belongs to a Compose project, and would start without its data at \
+                 {}: deploy the project with \"orchctl compose up\", or choose another name for \
+                 this stack",
+                lost.target
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn is_branch<'a>(record: &Record, mut specs: impl Iterator<Item = &'a ServiceSpec>) -> bool {

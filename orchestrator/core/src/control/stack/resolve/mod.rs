@@ -32,6 +32,9 @@ pub(super) fn apply(
     let Operation::Deploy(deployment) = &request.operation else {
         return Ok(Vec::new());
     };
+    if deployment.verb == Verb::Swarm {
+        return data::check_stack(tx, &submission.stack, input).map(|()| Vec::new());
+    }
     // The other commands bring no Compose files.
     if !matches!(deployment.verb, Verb::Up | Verb::Create | Verb::Run) {
         return Ok(Vec::new());

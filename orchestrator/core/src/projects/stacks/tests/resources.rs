@@ -4,14 +4,16 @@ use orch_project::graph::Graph;
 use orch_project::labels::{NAMESPACE, PROJECT};
 use orch_project::plan::{Action, Effect, Kind};
 use orch_project::planner::MAX_SERVICES;
-use orch_project::request::{Deployment, Operation, Verb};
+use orch_project::request::{Deployment, Operation, Removal, Verb};
 
 use super::world::{BROKEN, SHOP, World, graph, name};
 use crate::base::ids::FileId;
-use crate::control::Actor;
 use crate::control::stack::{PlannedNetwork, Resources, Submission};
+use crate::control::{Actor, Command};
 use crate::objects::encryption::EncryptedOption;
-use crate::objects::service::ServiceMode;
+use crate::objects::mount::{Mount, MountSource};
+use crate::objects::net::Protocol;
+use crate::objects::service::{PortConfig, PublishMode, ServiceMode};
 use crate::objects::token::Role;
 use crate::objects::{Content, FileKind, FileMount, FileSpec, Labels, NetworkSpec, ServiceSpec};
 use crate::testing::fixture::{network_spec, on_network, service_spec, with_labels};
@@ -317,4 +319,78 @@ fn stack_without_conditions_is_deployed_and_pruned_at_once() {
     }
     let id = world.submit(submission).unwrap();
     assert!(world.plan(&id).has_ended() && world.service("db").is_none());
+}
+
+#[test]
+fn stack_does_not_take_a_projects_service_off_its_data() {
+    let mut world = World::new();
+    let mut files = Files::new("10.71.0.0/24", "old");
+    let with_data = |mut submission: Submission| {
+        let container = &mut spec_of(&mut submission, "db").task.container;
+        container.mounts.push(Mount {
+            target: "/data".to_owned(),
+            source: MountSource::bind("/srv/db".to_owned()),
+            read_only: false,
+        });
+        submission
+    };
+    world.submit(with_data(files.request(&world))).unwrap();
+    world.settle();
+    files.verb = Verb::Swarm;
+    let submission = files.request(&world);
+    assert!(refusal(&mut world, submission).contains("without its data at /data"));
+    world.submit(with_data(files.request(&world))).unwrap();
+}
+
+#[test]
+fn dry_run_of_a_removal_keeps_what_another_service_uses() {
+    let mut world = World::new();
+    Files::new("10.71.0.0/24", "old").deploy(&mut world);
+    for (keys, kept) in [(&["web"][..], 2), (&["web", "db"], 0)] {
+        let removal = Removal {
+            services: keys.iter().map(|key| name(key)).collect(),
+            secrets: [KEY.to_owned()].into(),
+            networks: [LAN.to_owned()].into(),
+            ..Removal::default()
+        };
+        let request = world.request(Operation::Remove(removal), Graph::default());
+        let tried = request.preview(&world.bench.state, world.bench.now);
+        let mut steps = tried.unwrap().plan.steps;
+        steps.retain(|step| matches!(step.effect, Some(Effect::Kept(_))));
+        assert_eq!(steps.len(), kept, "{steps:?}");
+    }
+}
+
+#[test]
+fn run_is_not_refused_for_a_port_that_it_does_not_publish() {
+    let mut world = World::new();
+    let port = PortConfig {
+        name: String::new(),
+        protocol: Protocol::Tcp,
+        target: 80,
+        published: Some(8000),
+        mode: PublishMode::Ingress,
+    };
+    let mut spec = Box::new(service_spec("other", 1));
+    spec.endpoint.ports.push(port.clone());
+    let credentials = None;
+    world
+        .run(Command::CreateService { spec, credentials })
+        .unwrap();
+    let mut files = Files::new("10.71.0.0/24", "old");
+    for (verb, refusals) in [(Verb::Up, 1), (Verb::Run, 0)] {
+        files.verb = verb;
+        let mut submission = files.request(&world);
+        spec_of(&mut submission, "web")
+            .endpoint
+            .ports
+            .push(port.clone());
+        if let (Verb::Run, Operation::Deploy(deployment)) =
+            (verb, &mut submission.request.operation)
+        {
+            deployment.services.remove(&name("web"));
+        }
+        let tried = submission.preview(&world.bench.state, world.bench.now);
+        assert_eq!(tried.unwrap().refusals.len(), refusals);
+    }
 }

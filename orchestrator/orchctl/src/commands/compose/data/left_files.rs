@@ -76,8 +76,8 @@ fn describe(service: &str, directory: &GivenDirectory, keys: &BTreeSet<String>) 
         )
     };
     Some(format!(
-        "what was written to {names} is in the volume {} on the cluster, and not here. To fetch \
-         it:\n  {fetch}",
+        "what was written to {names} is in the volume {} on the cluster, and not here. It stays \
+         there until a task deletes it, also if you rename your copy. To fetch it:\n  {fetch}",
         directory.volume
     ))
 }

@@ -45,7 +45,12 @@ fn describe(submission: &Submission, preview: &Preview, step: &Step) -> Vec<Stri
             lines.extend(details.map(|detail| format!("  {detail}")));
             lines
         }
-        Action::Remove(kind) => vec![format!("Would remove {} {name}", kind.noun())],
+        Action::Remove(kind) => match &step.effect {
+            Some(Effect::Kept(reason)) => {
+                vec![format!("Would keep {} {name}: {reason}", kind.noun())]
+            }
+            _ => vec![format!("Would remove {} {name}", kind.noun())],
+        },
         Action::RemoveVolumes(names) => Vec::from_iter(
             names
                 .iter()
