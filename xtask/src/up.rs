@@ -62,6 +62,9 @@ pub struct Options {
     /// Add this many milliseconds to each round trip of a host
     #[arg(long, value_name = "NODE=MS", value_parser = parse_delay)]
     delay: Vec<(u8, u16)>,
+    /// Lose this many of 1,000 frames from a host, and of those to it
+    #[arg(long, value_name = "NODE=COUNT", value_parser = parse_delay)]
+    loss: Vec<(u8, u16)>,
     #[command(flatten)]
     environment: Environment,
 }
@@ -72,13 +75,14 @@ pub fn run(options: &Options) -> Result<()> {
     lab::require_none()?;
     engines::choose(options.engine);
     setup::lab()?;
+    let has_relay = !options.delay.is_empty() || !options.loss.is_empty();
     if let Some(file) = &options.package {
-        if !options.delay.is_empty() {
+        if has_relay {
             ebpf::object()?;
             workspace::build()?;
         }
         package::use_file(file)?;
-    } else if !options.engines_only || !options.delay.is_empty() {
+    } else if !options.engines_only || has_relay {
         ebpf::object()?;
         match options.release {
             true => workspace::build_released()?,
@@ -102,6 +106,9 @@ pub fn run(options: &Options) -> Result<()> {
     }
     for &(number, milliseconds) in &options.delay {
         wanted = wanted.delayed(number, milliseconds);
+    }
+    for &(number, per_mille) in &options.loss {
+        wanted = wanted.lossy(number, per_mille.min(1000));
     }
     let lab = Lab::up(wanted)?;
     if is_empty {
@@ -130,7 +137,7 @@ fn parse_nat(text: &str) -> Result<(u8, Nat)> {
 }
 
 fn parse_delay(text: &str) -> Result<(u8, u16)> {
-    const EXPECTED: &str = "expected a host and milliseconds, such as n3=80";
+    const EXPECTED: &str = "expected a host and a number, such as n3=80";
     let (host, milliseconds) = text.split_once('=').context(EXPECTED)?;
     Ok((parse_host(host)?, milliseconds.parse().context(EXPECTED)?))
 }

@@ -1,4 +1,4 @@
-//! Relays frames between two TAP devices, each after a fixed delay.
+//! Relays frames between two TAP devices, each after a fixed delay, and loses some at random.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -20,22 +20,30 @@ struct Frame {
 }
 
 /// Runs until a device fails.
-pub fn relay(first: &str, second: &str, round_trip: Duration) -> Result<()> {
+pub fn relay(first: &str, second: &str, round_trip: Duration, loss_per_mille: u32) -> Result<()> {
     let (first, second) = (open(first)?, open(second)?);
     let (ended, end) = mpsc::channel();
     for (from, to) in [(first.try_clone()?, second.try_clone()?), (second, first)] {
         let (queue, frames) = mpsc::sync_channel(QUEUE);
         let (read, written) = (ended.clone(), ended.clone());
-        thread::spawn(move || read.send(receive(from, &queue, round_trip / 2)));
+        thread::spawn(move || read.send(receive(from, &queue, round_trip / 2, loss_per_mille)));
         thread::spawn(move || written.send(deliver(to, frames)));
     }
     end.recv()?
 }
 
-fn receive(mut device: File, queue: &SyncSender<Frame>, delay: Duration) -> Result<()> {
+fn receive(
+    mut device: File,
+    queue: &SyncSender<Frame>,
+    delay: Duration,
+    loss_per_mille: u32,
+) -> Result<()> {
     let mut buffer = vec![0; 1 << 17];
     loop {
         let length = device.read(&mut buffer)?;
+        if rand::random_ratio(loss_per_mille, 1000) {
+            continue;
+        }
         queue.send(Frame {
             due: Instant::now() + delay,
             bytes: buffer[..length].to_vec(),

@@ -69,10 +69,12 @@ enum Args {
     /// Send requests to servers that handle one at a time; print the requests per second, their
     /// 99th percentile in ms, and the percentage that failed
     Queue(queue::Queue),
-    /// Relay frames between two TAP devices with a delay, until killed
+    /// Relay frames between two TAP devices with a delay and losses, until killed
     Delay {
         /// Delay of both directions together, in milliseconds
         round_trip: u64,
+        /// How many of 1,000 frames are lost in each direction
+        loss: u32,
         /// Name of one device
         first: String,
         /// Name of the other device
@@ -111,9 +113,10 @@ fn main() -> Result<()> {
         Args::Queue(queue) => queue.run(),
         Args::Delay {
             round_trip,
+            loss,
             first,
             second,
-        } => delay::relay(&first, &second, Duration::from_millis(round_trip)),
+        } => delay::relay(&first, &second, Duration::from_millis(round_trip), loss),
         Args::Compare {
             what,
             seconds,

@@ -70,6 +70,14 @@ pub struct Uplink {
     pub nat: Option<Nat>,
     /// The time that is added to each round trip, in milliseconds.
     pub delay_ms: u16,
+    /// How many of 1,000 frames are lost in each direction.
+    pub loss_per_mille: u16,
+}
+
+impl Uplink {
+    fn has_relay(self) -> bool {
+        self.delay_ms > 0 || self.loss_per_mille > 0
+    }
 }
 
 /// The firewall of a host.
@@ -141,8 +149,13 @@ impl Environment {
     /// Makes the networks and servers that these surroundings need outside of the hosts.
     pub fn create(self, nodes: u8, mtu: u16) -> Result<()> {
         for (number, uplink) in (1..=nodes).zip(self.uplinks) {
-            if uplink.delay_ms > 0 {
-                delay::create(&format!("n{number}"), uplink.delay_ms, mtu)?;
+            if uplink.has_relay() {
+                delay::create(
+                    &format!("n{number}"),
+                    uplink.delay_ms,
+                    uplink.loss_per_mille,
+                    mtu,
+                )?;
             }
         }
         if self.second_uplink {
@@ -183,7 +196,7 @@ impl Environment {
             (None, Kind::Full) => links::wire(&name, mtu)?,
             (None, Kind::Thin) => links::plug(&name, host.number(), mtu)?,
         }
-        if uplink.delay_ms > 0 {
+        if uplink.has_relay() {
             delay::insert(&name)?;
         }
         if self.second_uplink {

@@ -28,6 +28,7 @@ pub mod processors;
 pub mod projects;
 pub mod proxies;
 pub mod rented;
+pub mod requests;
 pub mod servers;
 mod sweep;
 mod thin;
@@ -151,6 +152,12 @@ impl Options {
     /// Adds this time to each round trip of the host with this number.
     pub fn delayed(mut self, number: u8, milliseconds: u16) -> Self {
         self.environment.uplinks[usize::from(number) - 1].delay_ms = milliseconds;
+        self
+    }
+
+    /// Drops this many of 1,000 frames from the host with this number, and as many of those to it.
+    pub fn lossy(mut self, number: u8, per_mille: u16) -> Self {
+        self.environment.uplinks[usize::from(number) - 1].loss_per_mille = per_mille;
         self
     }
 }

@@ -1,5 +1,5 @@
-//! Delays the traffic of a host, without the kernel's netem. The host's port is on a bridge of its
-//! own, and `probe delay` relays frames between that bridge and the switch's.
+//! Delays and drops the frames of a host, without the kernel's netem. The host's port is on a
+//! bridge of its own, and `probe delay` relays frames between that bridge and the switch's.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::lab::host::cmd_in;
 use crate::lab::layout::{SWITCH, netns};
 
 /// Starts the relay for the host `name`. It ends with the lab.
-pub(crate) fn create(name: &str, round_trip_ms: u16, mtu: u16) -> Result<()> {
+pub(crate) fn create(name: &str, round_trip_ms: u16, loss_per_mille: u16, mtu: u16) -> Result<()> {
     let (switch, bridge) = (netns(SWITCH), bridge_name(name));
     let taps = [format!("near-{name}"), format!("far-{name}")];
     // With ARP, this bridge would answer for the switch's address.
@@ -31,7 +31,11 @@ pub(crate) fn create(name: &str, round_trip_ms: u16, mtu: u16) -> Result<()> {
     cmd_in(SWITCH, "setsid")
         .args(["sh", "-c", script, "sh"])
         .arg(probe())
-        .args(["delay", &round_trip_ms.to_string()])
+        .args([
+            "delay",
+            &round_trip_ms.to_string(),
+            &loss_per_mille.to_string(),
+        ])
         .args(&taps)
         .ok()?;
     wait::until(&format!("`probe delay` to serve {name}"), secs(10), || {
