@@ -83,9 +83,9 @@ pub(super) fn check_stack(
         if let Some(lost) = mounts.find(|it| it.holds_state() && !kept.contains(&source(it))) {
             return Err(ControlError::FailedPrecondition(format!(
                 "service {name} belongs to a Compose project, and would start without its data at \
-                 {}: deploy the project with \"orchctl compose up\", or choose another name for \
-                 this stack",
-                lost.target
+                 {}: deploy the project with \"{}\", or choose another name for this stack",
+                lost.target,
+                orch_project::hint::compose(stack, "up -d")
             )));
         }
     }
