@@ -60,6 +60,7 @@ impl Twins {
                     subnet("fd00:a::/64", GATEWAY_V6.into()),
                 ],
                 internal: false,
+                gateway_is_host: false,
                 encryption: Default::default(),
             },
         );
@@ -78,6 +79,7 @@ impl Twins {
             tunnel_port: 4789,
             private_address: None,
             ejections: None,
+            timers: None,
             attached: Some(attached.map(|address| (CORE_VNI, address)).collect()),
         };
         let mut cluster = Cluster::default();

@@ -96,7 +96,8 @@ impl Load {
 #[repr(C)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Health {
-    /// New connections avoid the target before this second.
+    /// New connections avoid the target before this second. Before its first ejection, it is the
+    /// second in which the target first left a SYN unanswered: see [`Self::is_silent`].
     pub until: u32,
     /// Ejections in a row.
     pub ejections: u16,
@@ -143,6 +144,13 @@ impl Health {
         }
         self.until = now + (Self::SECONDS << self.ejections.min(Self::DOUBLINGS));
         (self.on_trial, self.ejections) = (0, self.ejections.saturating_add(1));
+    }
+
+    /// Whether a SYN that was not answered within milliseconds is a failure. The target may only be
+    /// busy, so it is one only if the target has accepted nothing for more than a second.
+    #[inline(always)]
+    pub fn is_silent(&self, now: u32) -> bool {
+        self.until != 0 && (self.ejections != 0 || now > self.until + 1)
     }
 
     /// Records that all other backends are ejected too. Then this one is not an outlier, and must

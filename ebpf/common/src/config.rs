@@ -1,6 +1,7 @@
 //! The settings of a host that the programs need.
 
 use crate::address::{Address, MacAddress};
+use crate::retry::Timers;
 
 /// The only entry of `CONFIG`. All zero until the loader has written it.
 #[repr(C)]
@@ -53,6 +54,8 @@ pub struct Config {
     pub ephemeral_last: u16,
     /// UDP port of the main WireGuard device; 0 if there is none.
     pub encryption_port: u16,
+    /// The timers of TCP connections inside the cluster.
+    pub timers: Timers,
     /// Zero.
     pub reserved: u16,
 }

@@ -168,7 +168,11 @@ pub struct Flow {
     /// Host of [`Delivery::Tunnel`] and of [`Origin::Ingress`], and for replies with direct return
     /// the ingress host. Else unspecified.
     pub node: Address,
-    /// Device of [`Delivery::Uplink`]. For [`Origin::Published`], the [`Self::tag`]. Else 0.
+    /// Device of [`Delivery::Uplink`], or the [`Self::tag`] of [`Origin::Published`].
+    ///
+    /// A task's connection that may be [retried](crate::retry) has neither. Its replies have here
+    /// how many tasks may still refuse it, this one included. Its requests have the last word of
+    /// the address of the task that was tried before. Else 0.
     pub ifindex: u32,
     /// Second of `CLOCK_MONOTONIC` in which the conversation was last recorded as active; one
     /// second less if only its other direction was. Written about once a second when the
@@ -288,6 +292,23 @@ impl Flow {
             && self.phase == Phase::Established as u8;
         (self.phase == Phase::Closed as u8 || is_answered_question)
             && now.saturating_sub(self.last_seen) > Self::OVER_IDLE_SECONDS
+    }
+
+    /// Whether the conversation can be forgotten when others need its room. `key` is the flow's.
+    #[inline(always)]
+    pub const fn is_disposable(&self, key: &FlowKey, now: u32) -> bool {
+        let is_query = key.protocol == crate::headers::UDP
+            && key.destination_port.get() == crate::dns::PORT.get()
+            && self.phase == Phase::Established as u8;
+        self.is_over(key.protocol, now)
+            || self.is_stale(key.protocol, now)
+            || (is_query && now.saturating_sub(self.last_seen) > Self::OVER_IDLE_SECONDS)
+    }
+
+    /// Whether the entry expires within minutes after its last packet.
+    #[inline(always)]
+    pub const fn expires_soon(&self, protocol: u8) -> bool {
+        self.is_closing() || !matches!(protocol, crate::headers::TCP | crate::headers::SCTP)
     }
 
     /// Whether the entry has expired and may be replaced.

@@ -32,6 +32,8 @@
 //! | `REVERSE_NAMES` | hash | [`NameKey`] → [`WireName`] | loader: `DesiredNetwork::reverse_names` |
 //! | `SUFFIXES` | hash | [`Vni`] → [`WireName`] | loader: names of `DesiredNetwork::networks`, which may follow the names in these networks |
 //! | `RESOLVERS` | hash | `u64` cookie of a container's namespace → [`Address`] of a gateway | loader: one per container |
+//! | `SOCKET_NETWORKS` | hash | [`SandboxAddressKey`] with the cookie of a container's namespace → [`Vni`] | loader: one per address of a container |
+//! | `LINUX_TIMERS` | hash | [`EndpointKey`] → `u32` 1 | loader: `DesiredNetwork::linux_timers` |
 //! | `IDENTITIES` | hash | [`EndpointKey`] → [`policy::Identity`] | loader: `DesiredNetwork::identities` |
 //! | `POLICIES` | hash | [`policy::Id`] of a service or network → `u32` flags | loader: see [`policy`] for the order |
 //! | `RULES` | LPM trie | [`policy::RuleKey`] → `u32` 1 | loader: see [`policy`] |
@@ -42,11 +44,13 @@
 //! | `NODE_ADDRESSES` | hash | [`Address`] → `u32` 1 | loader: `DesiredNetwork::node_addresses` |
 //! | `OBSERVED` | LRU hash | [`policy::ObservedKey`] → [`policy::Observed`] | programs; the loader reads |
 //! | `CLIENT_RATES` | LRU hash | [`SourceKey`] → `u64` nanosecond from which the client has a full burst | programs |
-//! | `FLOWS` | LRU hash | [`FlowKey`] → [`Flow`] | programs; when room gets short, the loader removes conversations that are over |
+//! | `FLOWS` | hash | [`FlowKey`] → [`Flow`] | programs; when room gets short, the loader removes conversations that are over |
+//! | `EXPIRING` | queue | [`FlowKey`] | programs: conversations that they may remove when `FLOWS` is full |
 //! | `OPENING` | LRU hash | [`FlowKey`] → [`Flow`] | programs |
 //! | `AFFINITY` | LRU hash | [`AffinityKey`] → [`Affinity`] | programs |
 //! | `TARGETS` | LRU hash | [`Backend`] → [`Target`] | programs; the loader corrects the counts |
 //! | `EJECTIONS` | array of 1 | 0 → `u64`, how often a healthy target was ejected | programs; the loader reads |
+//! | `RETRIED` | array of 1 | 0 → `u64`, how many connections were [retried](retry) | programs; the loader reads |
 //! | `FRAGMENTS` | LRU hash | [`FragmentKey`] → [`FragmentPorts`] | programs |
 //! | `ORIGINAL_DESTINATIONS` | LRU hash | [`SocketKey`] → [`OriginalDestination`] | programs |
 //! | `SHARING` | array of 1 | 0 → [`Sharing`] | loader: every second |
@@ -67,7 +71,8 @@
 //!
 //! | Map | Entries | When it is full |
 //! |---|---|---|
-//! | `FLOWS` | 262144, two per conversation | owners with many conversations cannot open more, see [`share`]. While no loader runs, the least recently used entries are evicted |
+//! | `FLOWS` | 262144, two per conversation | owners with many conversations cannot open more, see [`share`]. Nothing is evicted. While no loader runs, a new conversation replaces one that is over, or stays in `OPENING` |
+//! | `EXPIRING` | 131072 | its oldest key is dropped, and only the loader removes that conversation |
 //! | `OPENING` | 65536, two per conversation | the least recently used entries are evicted; a conversation whose first answer comes late is lost |
 //! | `AFFINITY` | 65536 | the same; such a client may get another backend |
 //! | `TARGETS` | 32768 | the same; such a target counts as idle and healthy |
@@ -78,7 +83,7 @@
 //! | `RULES`, `RANGES` | 1048576 | as for `BACKENDS`; missing rules deny |
 //! | `IDENTITIES`, `LEARNED` | 131072 | as for `RULES` |
 //! | `BACKENDS`, `BANS`, `MEMBERS` | 262144 | the loader's change fails; the loader reports that and tries again |
-//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `MAGLEV`, `NAMES`, `NODE_ADDRESSES`, `POLICIES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
+//! | `ENDPOINTS`, `ENTRANCES`, `FRONTENDS`, `LINUX_TIMERS`, `MAGLEV`, `NAMES`, `NODE_ADDRESSES`, `POLICIES`, `REVERSE_NAMES`, `SOURCES` | 65536 | as for `BACKENDS` |
 //! | `SERVICES` | 16384 | further services are not counted |
 //! | `EVENTS` | 256 KiB | records are lost |
 //! | `HELD_PACKETS` | 512 KiB | clients wait for their retransmissions |
@@ -90,10 +95,10 @@
 //! Maglev table, and all others get a new decision. A conversation from a task to another task's
 //! own address needs no entry.
 //!
-//! These are the full sizes. On a node with little memory, the loader shrinks the maps that evict
-//! entries, and `BACKENDS`, `MEMBERS`, `MAGLEV`, `LEARNED` and `SERVICES`: see `maps/sizes.rs` in
-//! `orch-dataplane`. Maps that evict entries allocate all their memory at the start. A published
-//! port takes 32 KiB of `MAGLEV` while it has a backend.
+//! These are the full sizes. On a node with little memory, the loader shrinks `FLOWS`, `EXPIRING`
+//! and the maps that evict entries, all of which allocate their memory at the start. It also
+//! shrinks `BACKENDS`, `MEMBERS`, `MAGLEV`, `LEARNED` and `SERVICES`: see `maps/sizes.rs` in
+//! `orch-dataplane`. A published port takes 32 KiB of `MAGLEV` while it has a backend.
 #![no_std]
 
 pub mod address;
@@ -113,6 +118,7 @@ pub mod names;
 #[cfg(feature = "user")]
 mod pod;
 pub mod policy;
+pub mod retry;
 pub mod service;
 pub mod share;
 pub mod socket;
@@ -129,6 +135,7 @@ pub use event::{Decision, FlowEvent};
 pub use floating::Floating;
 pub use flow::{Delivery, Flow, FlowKey, FragmentKey, FragmentPorts, Origin, Phase};
 pub use names::{NameAddresses, NameKey, WireName};
+pub use retry::Timers;
 pub use service::{
     Affinity, AffinityKey, Algorithm, Backend, BackendKey, Frontend, FrontendKey, Group, Maglev,
     MaglevKey, MemberKey, Rate, ServiceCounters, SourceKey,
@@ -143,7 +150,7 @@ pub use topology::{
 
 /// To be raised with every change of a map's layout. The directory of the pinned maps has this
 /// number in its name, so a loader never takes over maps that it would misread.
-pub const LAYOUT_VERSION: u32 = 7;
+pub const LAYOUT_VERSION: u32 = 8;
 
 #[cfg(test)]
 mod tests {
@@ -152,7 +159,7 @@ mod tests {
     /// There must be no padding, because the kernel compares and hashes all bytes of a key.
     #[test]
     fn map_keys_and_values_have_no_padding_bytes() {
-        assert_eq!(size_of::<Config>(), 2 * 8 + 3 * 16 + 8 * 4 + 6 + 5 * 2);
+        assert_eq!(size_of::<Config>(), 2 * 8 + 3 * 16 + 8 * 4 + 6 + 9 * 2);
         assert_eq!(size_of::<EncryptedPath>(), 3 * 4);
         assert_eq!(size_of::<InnerHost>(), 16 + 4);
         assert_eq!(size_of::<Network>(), 4);
@@ -185,7 +192,7 @@ mod tests {
             size_of::<Flow>(),
             16 + 16 + 2 + 2 + 4 + 16 + 4 + 4 + 4 + 3 * 4 + 8 + 8
         );
-        assert_eq!(size_of::<Sharing>(), 3 * 4);
+        assert_eq!(size_of::<Sharing>(), 4 * 4);
         assert_eq!(size_of::<Opened>(), 2 * 4);
         assert_eq!(size_of::<SocketKey>(), 8 + 2 + 6);
         assert_eq!(size_of::<OriginalDestination>(), 16);

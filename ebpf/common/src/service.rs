@@ -173,6 +173,8 @@ impl Frontend {
     pub const HOLDS: u32 = 256;
     /// With `SOURCES_ONLY`: nodes without a rule are accepted.
     pub const SOURCES_NODES: u32 = 512;
+    /// Its clients keep Linux's TCP timers.
+    pub const LINUX_TIMERS: u32 = 1024;
 
     /// Whether a new client gets a backend, now or after waiting.
     #[inline(always)]

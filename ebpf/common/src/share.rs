@@ -1,14 +1,13 @@
 //! Divides the connection table among its users, so that none of them can fill it.
 //!
 //! Each new conversation counts for the address that begins it. If it comes from outside the
-//! cluster, it also counts for its service. Such an address or service is an *owner*. An address
-//! may have as many conversations as there is room left in the table, and a service four times as
-//! many. So owners with few conversations always find room, and no established conversation is
-//! evicted.
+//! cluster, it also counts for its service. Such an address or service is an *owner*. The last
+//! eighth of the table is a reserve. There, an address may have as many conversations as there is
+//! room left, and a service four times as many. So owners with few conversations always find room.
 //!
-//! The programs count new conversations, second by second. The daemon counts the existing ones.
-//! When room gets short, it removes those that are over. While no daemon runs, there are no shares,
-//! and the table evicts the least recently used entries.
+//! The programs count new conversations, second by second, and take each proven one off the room.
+//! The daemon counts the existing ones. When room gets short, it removes those that are over. While
+//! no daemon runs, there are no shares.
 
 use crate::address::Vni;
 use crate::flow::{Flow, FlowKey, Origin};
@@ -23,8 +22,10 @@ pub const PLACES: u32 = 65_536;
 pub struct Sharing {
     /// The last second of `CLOCK_MONOTONIC` in which this entry is valid.
     pub until: u32,
-    /// Number of conversations for which there is room.
+    /// Number of conversations for which there is room. The programs lower it.
     pub free: u32,
+    /// With no more room than this, an owner's existing conversations count against it.
+    pub reserve: u32,
     /// A random number for the hash, so that no client can choose an address with the same place as
     /// another one's.
     pub seed: u32,
@@ -51,6 +52,7 @@ impl Sharing {
     /// at the last count, `opened` the number of those that it began in this second.
     #[inline(always)]
     pub const fn has_room(&self, held: u32, opened: u32) -> bool {
+        let held = if self.free > self.reserve { 0 } else { held };
         held.saturating_add(opened.saturating_mul(Self::WEIGHT_OF_OPENED)) < self.free
     }
 
@@ -116,6 +118,7 @@ mod tests {
     const SHARING: Sharing = Sharing {
         until: 0,
         free: 1000,
+        reserve: 1000,
         seed: 7,
     };
 
@@ -133,6 +136,11 @@ mod tests {
         assert!(SHARING.has_room(0, 249) && !SHARING.has_room(0, 250));
         assert!(SHARING.has_room_for_service(3999, 0) && !SHARING.has_room_for_service(4000, 0));
         assert!(!SHARING.has_room(u32::MAX, u32::MAX));
+        let ample = Sharing {
+            reserve: 999,
+            ..SHARING
+        };
+        assert!(ample.has_room(u32::MAX, 249) && !ample.has_room(0, 250));
     }
 
     #[test]

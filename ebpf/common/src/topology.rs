@@ -31,6 +31,8 @@ impl Network {
     pub const INTERNAL: u32 = 1;
     /// The network's packets travel between hosts in the encrypted tunnel only.
     pub const ENCRYPTED: u32 = 2;
+    /// The ports of the gateway that orchd does not serve itself are those of the host.
+    pub const GATEWAY_IS_HOST: u32 = 4;
 }
 
 /// Key of the `SUBNETS` trie: the data behind the trie's prefix length.

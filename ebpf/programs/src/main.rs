@@ -12,6 +12,7 @@
 //! | `split_in_ingress`, `split_out_ingress` | tc ingress, the ends of the splitter | packets out of and into the encrypted tunnel that the kernel has split |
 //! | `host_ingress` | tc ingress, far end of the host link | packets of the host's processes |
 //! | `connect4` ... | cgroup root | socket calls of processes on the host and in containers |
+//! | `tcp_timers` | cgroup root | TCP sockets of containers, when they connect or accept |
 //!
 //! A program reads the headers of a packet, looks up the flow of the packet, and handles the packet
 //! as the flow says. If the packet has no flow, the program decides what happens to it. Most
@@ -55,8 +56,8 @@ mod state;
 mod tunnel;
 
 use aya_ebpf::bindings::TC_ACT_SHOT;
-use aya_ebpf::macros::{cgroup_sock_addr, classifier};
-use aya_ebpf::programs::{SockAddrContext, TcContext};
+use aya_ebpf::macros::{cgroup_sock_addr, classifier, sock_ops};
+use aya_ebpf::programs::{SockAddrContext, SockOpsContext, TcContext};
 
 use crate::entry::socket::Socket;
 use crate::entry::{from_host, from_task, from_tunnel, from_uplink, from_wireguard};
@@ -269,6 +270,13 @@ fn getpeername4(ctx: SockAddrContext) -> i32 {
 fn getpeername6(ctx: SockAddrContext) -> i32 {
     Socket::new(&ctx).restore6();
     PROCEED
+}
+
+/// Shortens the timers of a container's TCP connections inside the cluster.
+#[sock_ops]
+fn tcp_timers(ctx: SockOpsContext) -> u32 {
+    entry::tcp_timers::handle(&ctx);
+    PROCEED as u32
 }
 
 /// Rust requires this function, but it is never called: the verifier rejects a program that could

@@ -10,6 +10,8 @@ pub mod cluster {
     pub const CRON_ZONE: &str = "orch.cron-zone";
     /// Whether an admin has accepted that tasks bypass the nodes' rules for forwarded packets.
     pub const BYPASS_FIREWALL: &str = "orch.bypass-firewall";
+    /// Whether TCP connections inside the cluster have short timers.
+    pub const SHORT_TIMERS: &str = "orch.short-timers";
 }
 
 /// Labels of a node.

@@ -92,6 +92,7 @@ fn desired(node: IpAddr, services: u32) -> Result<DesiredNetwork, Box<dyn Error>
             gateway: GATEWAY.into(),
         }],
         internal: false,
+        gateway_is_host: false,
         encryption: Default::default(),
     };
     let backend = Backend {

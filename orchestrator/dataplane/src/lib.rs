@@ -43,6 +43,7 @@ mod sandbox;
 mod sleep;
 mod sockets;
 mod system;
+mod timers;
 pub mod wireguard;
 
 pub use attachment::Attachment;
@@ -67,7 +68,7 @@ pub use maps::shares::FlowShares;
 pub use maps::sizes::{Allocation, TableSizes};
 pub use maps::targets::{Ejection, Targets};
 pub use netlink::{AddressKind, Changes, HostAddress, host_addresses};
-pub use orch_ebpf_common::{DropReason, ServiceCounters};
+pub use orch_ebpf_common::{DropReason, ServiceCounters, Timers};
 pub use plane::{Barriers, DataPlane, EncryptedTunnel, NameServer, Trial, lease_clock};
 pub use policy::history::{DnsAnswer, DnsHistory};
 pub use policy::observed::Observer;

@@ -13,6 +13,7 @@ mod policy;
 mod readings;
 mod reuse;
 mod sync;
+mod timers;
 mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,13 +24,12 @@ use std::time::Instant;
 use orch_core::networking::network::{DesiredNetwork, Vni};
 use orch_core::objects::floating::AddressReports;
 use orch_core::volumes::lease::Fences;
-use orch_ebpf_common::Config as HostConfig;
+use orch_ebpf_common::{Config as HostConfig, Timers};
 use tokio::sync::watch;
 
 use crate::attachment::Attachment;
 use crate::config::Config;
 use crate::data_address::DataAddress;
-use crate::datagrams;
 use crate::devices::outside::{self, Outside};
 use crate::devices::{self, SparePair};
 use crate::diagnose::inspect::Inspection;
@@ -49,6 +49,7 @@ use crate::probe::{ASKER, Prober};
 use crate::programs::links::Links;
 use crate::programs::{Programs, realtime};
 use crate::sandbox::{Cookies, Namespace, NamespaceNumbers};
+use crate::timers::RoundTrips;
 use encryption::Encryption;
 use endpoints::Sizes;
 use host::HostState;
@@ -78,6 +79,9 @@ pub struct DataPlane {
     encryption: Encryption,
     /// Whether the programs of an earlier daemon took a network for encrypted.
     encrypted_before: bool,
+    /// The timers that they had.
+    timers_before: Timers,
+    round_trips: RoundTrips,
     /// The current content of the maps.
     held: Tables,
     /// This host's configuration, as the programs have it; `None` before the first one.
@@ -171,6 +175,8 @@ impl DataPlane {
         let mut plane = Self {
             encryption: Encryption::found(&config.encryption, &netlink, &held).await?,
             encrypted_before: maps.config()?.flags & HostConfig::ENCRYPTS != 0,
+            timers_before: maps.config()?.timers,
+            round_trips: RoundTrips::default(),
             boot_time: 0,
             resolved: Resolved::open(&pins.maps(), &config.run_dir)?,
             revoker: Revoker::default(),
@@ -441,23 +447,6 @@ impl DataPlane {
         // maps' content would drop packets that it should pass.
         Links::remove_all(bpf_dir)?;
         devices::remove_all(&Netlink::open()?).await
-    }
-
-    /// Leads connected UDP sockets to ports that are published now and were not before, and back
-    /// from those that are not published any more.
-    fn lead_datagrams(&mut self) {
-        let ports = self.desired.as_ref().map(datagrams::published);
-        // An earlier daemon may have led some before this one has started.
-        if let Some(ports) =
-            ports.filter(|ports| self.in_charge && self.led.as_ref() != Some(ports))
-        {
-            datagrams::lead(datagrams::Change {
-                new: &ports - self.led.as_ref().unwrap_or(&BTreeSet::new()),
-                published: ports.clone(),
-                addresses: self.outside.addresses.clone(),
-            });
-            self.led = Some(ports);
-        }
     }
 }
 

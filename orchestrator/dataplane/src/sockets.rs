@@ -9,6 +9,7 @@ use std::path::Path;
 /// States of sockets that are no end of a connection (`include/net/tcp_states.h`): `SYN_SENT`,
 /// `TIME_WAIT`, `CLOSE`, `LISTEN` and `NEW_SYN_RECV`.
 const NOT_CONNECTED: [&str; 5] = ["02", "06", "07", LISTEN, "0C"];
+const ESTABLISHED: &str = "01";
 const LISTEN: &str = "0A";
 
 /// One end of a TCP connection.
@@ -23,6 +24,11 @@ pub(crate) struct Connection {
 /// The connections of the calling thread's network namespace.
 pub(crate) fn connections() -> io::Result<Vec<Connection>> {
     sockets(|state| !NOT_CONNECTED.contains(&state))
+}
+
+/// Those that neither side has begun to close.
+pub(crate) fn established() -> io::Result<Vec<Connection>> {
+    sockets(|state| state == ESTABLISHED)
 }
 
 /// The ports on which its sockets listen.

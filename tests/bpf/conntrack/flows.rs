@@ -20,7 +20,7 @@ const VIP_SIDE: (Ipv4Addr, u16) = (VIP, 6379);
 const LOCAL_SIDE: (Ipv4Addr, u16) = (LOCAL, 6379);
 const OUTSIDE_SIDE: (Ipv4Addr, u16) = (OUTSIDE, 443);
 
-fn key(vni: Vni, protocol: u8, from: (Ipv4Addr, u16), to: (Ipv4Addr, u16)) -> FlowKey {
+pub fn key(vni: Vni, protocol: u8, from: (Ipv4Addr, u16), to: (Ipv4Addr, u16)) -> FlowKey {
     FlowKey {
         vni,
         source: from.0.into(),

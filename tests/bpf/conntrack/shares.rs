@@ -4,9 +4,10 @@
 use std::net::Ipv4Addr;
 
 use orch_dataplane::FlowShares;
-use orch_ebpf_common::{DropReason, Frontend};
+use orch_ebpf_common::{Be16, DropReason, Flow, Frontend, FrontendKey};
 
-use crate::frames::{FROM_CLIENT, Link, segment, syn, syn_ack, udp};
+use super::flows::key;
+use crate::frames::{FROM_CLIENT, Link, fin, segment, syn, syn_ack, udp};
 use crate::world::{CLIENT, LOCAL, NODE, OUTSIDE, REDIRECT, SHOT, VIP, VNI, World, published, vip};
 
 /// Size of the connection table, in entries. Each connection has two.
@@ -110,4 +111,87 @@ fn two_tasks_cannot_take_all_source_ports_towards_an_outside_server() {
     // free port. The test therefore accepts that a few of the third task's connections fail.
     let connected = (40_000..40_000 + TRIES).filter(|port| connect(LIGHT, *port));
     assert!(connected.count() > usize::from(TRIES) * 19 / 20);
+}
+
+/// Opens a connection of [`LIGHT`] to the service, and returns whether it has got room.
+fn establish(world: &mut World, port: u16) -> bool {
+    let (from, to) = ((LIGHT, port), (VIP, 80));
+    world.run("task_ingress", &syn(FROM_CLIENT, from, to));
+    world.run("task_ingress", &syn_ack(FROM_CLIENT, (LOCAL, 80), from));
+    world.run("task_ingress", &segment(FROM_CLIENT, from, to, b"GET /"));
+    is_established(world, port)
+}
+
+fn is_established(world: &World, port: u16) -> bool {
+    world
+        .proven(&key(VNI, 6, (LIGHT, port), (VIP, 80)))
+        .is_some()
+}
+
+#[test]
+fn burst_of_twelve_clients_at_three_services_costs_no_connection_and_leaves_room() {
+    let mut world = world();
+    for service in 1..=3 {
+        let options = Frontend {
+            service: service.into(),
+            ..Frontend::default()
+        };
+        let frontend = FrontendKey::published(true, 17, Be16::new(7000 + service));
+        world.serve_with(frontend, 1, &[(CLIENT, Some(7))], options);
+    }
+    let mut shares = FlowShares::open(world.pins(), 1).unwrap();
+    shares.keep().unwrap();
+    assert!((100..150).all(|port| establish(&mut world, port)));
+    for port in 1024..1024 + 1800 {
+        // As if the clients sent three tables' worth between two of the daemon's counts.
+        if port % 512 == 0 {
+            shares.keep().unwrap();
+        }
+        for client in 0..12 {
+            let from = (Ipv4Addr::new(198, 51, 100, 10 + client), port);
+            let to = (NODE, 7001 + u16::from(client % 3));
+            if world
+                .run("uplink_ingress", &udp(FROM_OUTSIDE, from, to, b"?"))
+                .0
+                == REDIRECT
+            {
+                world.run("task_ingress", &udp(FROM_CLIENT, (CLIENT, 7), from, b"!"));
+            }
+        }
+    }
+    assert!(world.dropped(DropReason::FlowTableFull) > 10_000);
+    assert!((100..150).all(|port| is_established(&world, port)));
+    assert!((150..160).all(|port| establish(&mut world, port)));
+}
+
+#[test]
+fn without_a_daemon_ended_connections_make_room_and_idle_ones_stay() {
+    let mut world = world();
+    assert!((100..150).all(|port| establish(&mut world, port)));
+    for port in 1024..1024 + 2 * u16::try_from(ENTRIES).unwrap() {
+        if port % 1024 == 0 {
+            world.age("FLOWS", Flow::OVER_IDLE_SECONDS + 1);
+        }
+        assert!(establish(&mut world, port), "port {port}");
+        world.run(
+            "task_ingress",
+            &fin(FROM_CLIENT, (LOCAL, 80), (LIGHT, port)),
+        );
+        world.run("task_ingress", &fin(FROM_CLIENT, (LIGHT, port), (VIP, 80)));
+    }
+    assert!((100..150).all(|port| is_established(&world, port)));
+}
+
+#[test]
+fn without_a_daemon_live_flows_fill_the_table_and_evict_nothing() {
+    let mut world = world();
+    assert!((100..150).all(|port| establish(&mut world, port)));
+    for port in 1024..1024 + 2 * u16::try_from(ENTRIES).unwrap() {
+        assert_eq!(converse(&mut world, CLIENT, port), REDIRECT);
+    }
+    assert!((100..150).all(|port| is_established(&world, port)));
+    connect(&mut world, LIGHT);
+    assert!(goes_on(&mut world, LIGHT), "from the table of new ones");
+    world.age("FLOWS", Flow::OTHER_IDLE_SECONDS + 1);
+    assert!(goes_on(&mut world, LIGHT) && is_established(&world, 40_000));
 }

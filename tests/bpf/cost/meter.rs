@@ -190,6 +190,7 @@ fn link(world: &World) -> (Object, BTreeMap<RawFd, Call>) {
         | Map::HashMap(data)
         | Map::LruHashMap(data)
         | Map::LpmTrie(data)
+        | Map::Queue(data)
         | Map::RingBuf(data)) = map
         else {
             panic!("{name} is of an unexpected kind");

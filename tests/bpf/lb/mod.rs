@@ -7,5 +7,6 @@ mod counts;
 mod ejection;
 pub mod mesh;
 pub mod retired;
+mod retry;
 mod service;
 pub mod vip;

@@ -3,7 +3,8 @@
 use std::net::Ipv4Addr;
 
 use orch_dataplane::Targets;
-use orch_ebpf_common::{Backend, Be16, Flow, FlowKey, Frontend, Load, Target};
+use orch_ebpf_common::retry::ticket;
+use orch_ebpf_common::{Backend, Be16, Flow, FlowKey, Frontend, Health, Load, Target};
 
 use crate::frames::{FROM_CLIENT, Link, Side, fin, reset, segment, syn, syn_ack};
 use crate::world::{
@@ -129,6 +130,14 @@ impl Service {
         connection
     }
 
+    /// The same for a socket to which `tcp_timers` has given the short timer.
+    pub fn begin_with_short_timer(&mut self, build: Segment) -> Connection {
+        let ticket = ticket(&CLIENT.into(), &VIP.into());
+        let port = u32::from(self.port + 1);
+        self.world.set_element("CONNECTING", port, ticket);
+        self.begin(build)
+    }
+
     pub fn accept(&mut self, connection: Connection) {
         assert!(self.reply(connection, syn_ack));
         assert_eq!(self.send(connection, DATA), connection.task);
@@ -188,6 +197,13 @@ impl Service {
         self.change_target(task, |Target { health, .. }| {
             (health.failures, health.ejections, health.until) = (3, 1, u32::MAX);
         });
+    }
+
+    /// Forgets a task's failures.
+    pub fn heal(&mut self, task: u32) {
+        if self.target(task).health != Health::default() {
+            self.change_target(task, |target| target.health = Health::default());
+        }
     }
 
     /// The number of open connections of each task.

@@ -2,10 +2,11 @@
 
 use std::os::fd::{AsFd as _, AsRawFd as _};
 
-use aya::maps::{Map, MapData, MapType, RingBuf};
+use aya::maps::{Map, MapData, MapType, Queue, RingBuf};
 use aya_obj::generated::bpf_cmd;
 use nix::errno::Errno;
 use nix::libc;
+use orch_ebpf_common::FlowKey;
 
 /// Gives a map the content of a new one.
 pub fn clear(map: &mut Map) {
@@ -16,6 +17,11 @@ pub fn clear(map: &mut Map) {
     | Map::LpmTrie(data) = map
     {
         return clear_entries(data);
+    }
+    if let Map::Queue(_) = map {
+        let mut queue = Queue::<_, FlowKey>::try_from(map).unwrap();
+        while queue.pop(0).is_ok() {}
+        return;
     }
     let mut ring = RingBuf::try_from(map).unwrap();
     while ring.next().is_some() {}

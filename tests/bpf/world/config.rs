@@ -5,9 +5,8 @@ use std::fs;
 use std::net::IpAddr;
 use std::process::Command;
 
-use aya::maps::Array;
 use nix::net::if_::if_nametoindex;
-use orch_ebpf_common::{Config, MacAddress};
+use orch_ebpf_common::{Config, MacAddress, Timers};
 
 use super::*;
 
@@ -29,6 +28,7 @@ impl World {
             splitter_ifindex: 0,
             splitter_peer_ifindex: 0,
             encryption_port: 0,
+            timers: Timers::default(),
             reserved: 0,
             host_mac: MacAddress(HOST_MAC),
             tunnel_port: 4789,

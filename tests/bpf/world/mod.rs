@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use aya::Pod;
 use aya::maps::lpm_trie::{Key, LpmTrie};
-use aya::maps::{HashMap, Map, MapData, PerCpuArray, RingBuf};
+use aya::maps::{Array, HashMap, Map, MapData, PerCpuArray, RingBuf};
 use aya::programs::{Program, ProgramError, ProgramInfo, SchedClassifier};
 use nix::sched::{CloneFlags, unshare};
 use orch_ebpf_common::{
@@ -54,6 +54,8 @@ fn load(name: &str, program: &mut Program) {
     let loaded = if let Program::SchedClassifier(program) = program {
         program.load()
     } else if let Program::CgroupSockAddr(program) = program {
+        program.load()
+    } else if let Program::SockOps(program) = program {
         program.load()
     } else {
         panic!("{name} is of an unexpected kind: {:?}", program.prog_type());
@@ -209,6 +211,12 @@ impl World {
         self.let_forget();
         let mut map: HashMap<_, K, V> = self.ebpf.map_mut(map).unwrap().try_into().unwrap();
         map.insert(&key, &value, 0).unwrap();
+    }
+
+    /// Writes one element of an array.
+    pub fn set_element<V: Pod>(&mut self, map: &str, index: u32, value: V) {
+        let mut array = Array::try_from(self.ebpf.map_mut(map).unwrap()).unwrap();
+        array.set(index, &value, 0).unwrap();
     }
 
     /// Writes one entry of a trie.

@@ -1,7 +1,11 @@
 //! `ipv4_address` and `ipv6_address`.
 
+use std::net::TcpStream;
+
 use anyhow::{Result, ensure};
+use orch_lab::lab::place::Place;
 use orch_lab::lab::projects::Project;
+use orch_lab::lab::requests::{self, Server};
 use orch_lab::lab::wiring::links;
 use orch_lab::lab::{Host, Kind, Options};
 use orch_lab::story::stage::{Stage, contains};
@@ -160,6 +164,36 @@ fn fixed_address_serves_as_dns_server_under_a_policy_and_is_free_when_its_task_h
         let history = scene.typed("orchctl service ps --no-trunc addresses_server")?;
         ensure!(!history.contains("already in use"), "{history}");
         Ok(())
+    })
+}
+
+#[test]
+fn connection_from_before_keeps_a_fixed_address_awake_and_the_gateway_is_the_node() -> Result<()> {
+    in_lab_with(Options::swarm(1), &[Fault::MissingTasks], |stage| {
+        let manager = stage.host(1)?;
+        let scene = Scene {
+            stage,
+            manager,
+            project: project(manager, "addresses")?,
+        };
+        scene.typed("orchctl compose up -d server")?;
+        let _of_node = Server::start(&Place::Host(manager), 2525)?;
+        let task = Place::container(manager, &stage.cluster.only("addresses_server")?.container)?;
+        let reached = task.within(|| Ok(requests::request("172.29.97.100:2525".parse()?, 0)?));
+        stage.holds("the gateway reaches a process of the node", reached)?;
+
+        let _of_task = Server::start(&task, 7000)?;
+        scene.typed(
+            "docker run -d --init --name guest --network addresses_lan busybox:1.35 sleep 1d",
+        )?;
+        let guest = Place::container(manager, "guest")?;
+        let stream = guest.within(|| Ok(TcpStream::connect("172.29.97.2:7000")?))?;
+        scene.typed("orchctl compose up -d --sleep-after 1h server")?;
+        let refusal = scene.typed("! orchctl stack sleep addresses")?;
+        let client = stream.local_addr()?.ip().to_string();
+        stage.says("the connection keeps it awake", &refusal, &[&client])?;
+        drop(stream);
+        scene.await_output("orchctl stack sleep addresses", "is asleep")
     })
 }
 

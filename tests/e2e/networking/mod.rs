@@ -7,6 +7,7 @@ pub(crate) mod names;
 pub(crate) mod nat;
 pub(crate) mod observability;
 pub(crate) mod primary;
+pub(crate) mod retries;
 pub(crate) mod service_options;
 pub(crate) mod shared_ports;
 pub(crate) mod sharing;

@@ -35,6 +35,7 @@ pub const FEATURES: &[&str] = &[
     "page::browser_logs_in",
     "policy::",
     "networking::primary::",
+    "networking::retries::no_connection",
     "real_hosts::node_add::two_servers",
     "real_hosts::packages::",
     "registry::stores::",

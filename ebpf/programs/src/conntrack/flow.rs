@@ -6,7 +6,7 @@ use orch_ebpf_common::{Address, Be16, Flow, FlowKey, Origin, Phase};
 
 use crate::parse::packet::Packet;
 use crate::state::maps::{self, FLOWS, OPENING};
-use crate::state::scratch::Scratch;
+use crate::state::scratch::{Scratch, copy};
 use crate::state::shared::{Shared, field};
 
 /// The value of the field `origin` in flows for replies, see [`Origin::Reply`].
@@ -66,29 +66,30 @@ pub fn count(packet: &Packet, flow: Shared<Flow>, service: u32) {
 /// `scratch.forward` are the key and the flow of the first direction.
 #[inline(never)]
 pub fn set_other_key(scratch: &mut Scratch) {
-    let (key, flow) = (&scratch.key, &scratch.forward);
+    write_other_key(&mut scratch.reply_key, &scratch.key, &scratch.forward);
+}
+
+/// Writes the key of the other direction of the `flow` with this `key`.
+#[inline(always)]
+pub fn write_other_key(other: &mut FlowKey, key: &FlowKey, flow: &Flow) {
     let straight = flow.origin == REPLY && flow.flags & Flow::DIRECT_RETURN != 0;
     let branches = flow.origin == REPLY && flow.flags & Flow::BRANCH != 0;
-    scratch.reply_key = FlowKey {
-        vni: flow.vni,
-        source: flow.destination,
-        // If `flow` is for replies with direct return, the other key's destination is the task's
-        // address, `key.source`, because the client's packets arrive here with that destination.
-        // `flow.source` is then the address of the ingress host, which the client addressed.
-        destination: if straight { key.source } else { flow.source },
-        source_port: flow.destination_port,
-        destination_port: if straight {
-            key.source_port
-        } else {
-            flow.source_port
-        },
-        protocol: key.protocol,
-        reserved: 0,
-        branch: if branches {
-            branch(&flow.node)
-        } else {
-            Be16::ZERO
-        },
+    // If `flow` is for replies with direct return, the other key's destination is the task's
+    // address, `key.source`, because the client's packets arrive here with that destination.
+    // `flow.source` is then the address of the ingress host, which the client addressed.
+    let (destination, port) = match straight {
+        true => (&key.source, key.source_port),
+        false => (&flow.source, flow.source_port),
+    };
+    // Field by field, to save stack.
+    copy(&mut other.source, &flow.destination);
+    copy(&mut other.destination, destination);
+    (other.source_port, other.destination_port) = (flow.destination_port, port);
+    (other.vni, other.protocol, other.reserved) = (flow.vni, key.protocol, 0);
+    other.branch = if branches {
+        branch(&flow.node)
+    } else {
+        Be16::ZERO
     };
 }
 

@@ -1,7 +1,7 @@
 //! Delivers packets that have a flow, as the flow says, and records the state of the conversation
 //! in the flow.
 
-use aya_ebpf::bindings::{__sk_buff, BPF_ANY, TC_ACT_SHOT};
+use aya_ebpf::bindings::{__sk_buff, TC_ACT_SHOT};
 use orch_ebpf_common::headers::TCP;
 use orch_ebpf_common::{
     Address, Config, Delivery, DropReason, EndpointKey, Flow, Origin, Phase, Tag,
@@ -9,9 +9,9 @@ use orch_ebpf_common::{
 
 use crate::conntrack::flow::{self, REPLY, count, set_other_key};
 use crate::conntrack::recent::Way;
-use crate::conntrack::{floating, ingress};
+use crate::conntrack::{floating, ingress, table};
 use crate::kernel::clock::now;
-use crate::lb::{frontend, refusal, targets};
+use crate::lb::{frontend, refusal, retry, targets};
 use crate::parse::packet::{Headers, Kind, Packet};
 use crate::policy::clients;
 use crate::rewrite::{family, icmp_error};
@@ -70,6 +70,9 @@ pub fn follow_from(
     if !goes_on(packet, scratch, entry, proven, way) {
         return None;
     }
+    if !proven && retry::hides(packet, scratch, entry) {
+        return Some(Ok(TC_ACT_SHOT));
+    }
     let flow = &scratch.forward;
     if let Some(task) = way.map(|way| &way.endpoint)
         && task.ifindex != 0
@@ -116,9 +119,9 @@ pub fn goes_on(
     if way.is_none()
         && scratch.forward.origin != REPLY
         && may_move(packet)
-        && (scratch.forward.is_closing()
-            || !frontend::still_serves(packet.config, scratch, entry)
-            || !proven && packet.opens() && targets::gives_up(scratch))
+        && (!proven && packet.opens() && retry::gives_up(scratch)
+            || scratch.forward.is_closing()
+            || !frontend::still_serves(packet.config, scratch, entry))
     {
         return false;
     }
@@ -233,6 +236,9 @@ fn note(packet: &Packet, scratch: &mut Scratch, entry: Shared<Flow>, proven: boo
             false => targets::follow(packet, &scratch.reply_key, other, false),
         }
     }
+    if proven && packet.closes() && !scratch.forward.is_closing() {
+        table::expect_end(&scratch.key);
+    }
     advance_phase(packet, &scratch.forward, entry, other);
     if !proven && proves(packet, &scratch.forward, other) {
         promote(scratch, entry, other);
@@ -303,10 +309,8 @@ fn promote(scratch: &mut Scratch, entry: Shared<Flow>, other: Shared<Flow>) {
     if scratch.reply.phase == Phase::Opening as u8 {
         scratch.reply.phase = Phase::Established as u8;
     }
-    // Failed inserts are ignored. If a flow is then missing in `FLOWS`, a later packet copies it
-    // from the table `OPENING` again, or gets a new decision.
-    _ = FLOWS.insert(&scratch.reply_key, &scratch.reply, BPF_ANY.into());
-    _ = FLOWS.insert(&scratch.key, &scratch.forward, BPF_ANY.into());
+    scratch.lend();
+    table::add_conversation();
 }
 
 /// Whether the flow `other` leads back to the source of `scratch.key`, and so belongs to the other

@@ -11,3 +11,4 @@ pub mod learn;
 pub mod new_flow;
 pub mod recent;
 pub mod share;
+pub mod table;

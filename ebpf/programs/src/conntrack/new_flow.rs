@@ -9,7 +9,7 @@ use orch_ebpf_common::{
 };
 
 use crate::conntrack::flow;
-use crate::conntrack::{find_socket, floating, recent, share};
+use crate::conntrack::{find_socket, floating, recent, share, table};
 use crate::kernel::clock::now;
 use crate::kernel::numbers;
 use crate::kernel::skb::Skb;
@@ -33,8 +33,8 @@ const ATTEMPTS_UNTIL_SCARCE: u32 = 5;
 /// For a packet that goes directly from one task to another: whether the connection tables already
 /// have a flow with the key of the replies to this packet. Such a flow belongs to a conversation
 /// between the same two tasks and ports, but through a virtual address. It would rewrite the
-/// replies to this packet by mistake.
-#[inline(always)]
+/// replies to this packet by mistake. Not inlined, to save stack.
+#[inline(never)]
 pub fn has_way_back(scratch: &mut Scratch) -> bool {
     scratch.reply_key = scratch.key.reversed(scratch.key.vni);
     flow::find(&scratch.reply_key).is_some()
@@ -160,6 +160,9 @@ fn write_forward(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropReaso
             let phase = flow::phase_after_end(packet, &scratch.forward, scratch.reply.flags) as u8;
             (scratch.forward.phase, scratch.reply.phase) = (phase, phase);
             scratch.forward.flags |= Flow::ENDED;
+        }
+        if scratch.forward.is_closing() {
+            table::expect_end(&scratch.key);
         }
         _ = FLOWS.insert(&scratch.reply_key, &scratch.reply, any);
         return FLOWS

@@ -4,7 +4,7 @@
 use aya_ebpf::bindings::TC_ACT_SHOT;
 use orch_ebpf_common::headers::ETHERTYPE_ARP;
 use orch_ebpf_common::{
-    Address, Attachment, Delivery, DropReason, EndpointKey, Flow, FrontendKey, Origin,
+    Address, Attachment, Config, Delivery, DropReason, EndpointKey, Flow, FrontendKey, Origin,
     SandboxAddressKey, Subnet, Vni, dns,
 };
 
@@ -19,7 +19,7 @@ use crate::route::decision::{
     ECHOED, HOST_UNREACHABLE, OPEN, Outcome, PUBLISHED, REFUSED, verdict,
 };
 use crate::route::exit::ReplyPath;
-use crate::route::{deliver, egress, settle};
+use crate::route::{deliver, egress, gateway, settle};
 use crate::state::maps;
 use crate::state::scratch::{Scratch, scratch};
 
@@ -145,6 +145,9 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
             return new_flow::direct(scratch, ReplyPath::TASK);
         }
         policy::tasks::note_handshake(packet, scratch);
+        if packet.config.flags & Config::POLICY == 0 {
+            policy::tasks::note_datagram(packet, scratch);
+        }
         recent::remember(packet, Vni::HOST, endpoint);
         return deliver::unchanged(packet, vni, endpoint);
     }
@@ -156,8 +159,9 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch) -> Outcome {
 
 /// Decides what happens to a packet whose destination is in the task's network, but belongs neither
 /// to a service nor to a task. The gateway answers pings, passes DNS queries to the daemon's name
-/// server, leads the HTTP proxy to services, and refuses the rest, including queries to port 53 in
-/// an internal network. Broadcasts are dropped, and all other addresses are unreachable.
+/// server, leads the HTTP proxy to services and a Compose project's tasks to the host, and refuses
+/// the rest, including queries to port 53 in an internal network. Broadcasts are dropped, and all
+/// other addresses are unreachable.
 #[inline(always)]
 fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     let destination = packet.ip.destination;
@@ -172,6 +176,9 @@ fn inside(packet: &Packet, scratch: &mut Scratch, subnet: &Subnet) -> Outcome {
     }
     if packet.kind == Kind::EchoRequest {
         return Ok(ECHOED);
+    }
+    if gateway::leads_to_host(&scratch.key, subnet) {
+        return Ok(egress::through_gateway(packet, scratch));
     }
     // The daemon's name server forwards queries to the outside, so tasks of internal networks must
     // not use it. Queries to the port `LED_PORT` are an exception. They were meant for Docker's

@@ -118,6 +118,6 @@ fn try_decide(packet: &Packet, scratch: &mut Scratch, node: &Address) -> Outcome
     if packet.has_flow() && maps::endpoint(&from).is_none() {
         return Ok(ingress::enter(packet, scratch, node));
     }
-    policy::tasks::note_arrival(packet, scratch);
+    policy::tasks::note_datagram(packet, scratch);
     deliver::unchanged(packet, vni, endpoint)
 }

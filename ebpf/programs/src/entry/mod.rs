@@ -6,3 +6,4 @@ pub mod from_tunnel;
 pub mod from_uplink;
 pub mod from_wireguard;
 pub mod socket;
+pub mod tcp_timers;

@@ -71,6 +71,7 @@ extern "C" fn choose_directly(is_node: bool, is_mid_stream: bool) -> u32 {
     let Ok(scratch) = scratch() else {
         return REPLACED;
     };
+    scratch.choice.are_all_ejected = false;
     if scratch.choice.frontend.affinity != 0 && recall(scratch) {
         return CHOSEN;
     }
@@ -84,6 +85,7 @@ extern "C" fn choose_directly(is_node: bool, is_mid_stream: bool) -> u32 {
         .algorithm(may_move, scratch.key.protocol == TCP)
     {
         _ if is_mid_stream && choice.frontend.flags & Frontend::MAGLEV != 0 => {}
+        Algorithm::Hash if choice.retry.attempts != 0 => return IN_TURN,
         Algorithm::Hash => {}
         Algorithm::RoundRobin => return IN_TURN,
         Algorithm::LeastConnections => return LEAST,

@@ -5,6 +5,7 @@ pub mod frontend;
 pub mod hold;
 pub mod quota;
 pub mod refusal;
+pub mod retry;
 pub mod search;
 pub mod service;
 pub mod targets;

@@ -81,7 +81,8 @@ pub fn is_ejected(scratch: &mut Scratch) -> bool {
 
 /// Writes a backend of `scratch.choice.frontend` to `scratch.backend`: the next healthy one, or
 /// with `compares` the one with the fewest connections among those within their quota. If none is
-/// healthy, it is the next one. `false` if the set has just been replaced.
+/// healthy, it is the next one. `false` if the search must be repeated, for example because the set
+/// has just been replaced.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn search_backends(compares: bool) -> bool {
@@ -103,11 +104,15 @@ pub extern "C" fn search_backends(compares: bool) -> bool {
     let tries = |group| search_group(turn.as_ptr(), group, compares);
     let falls_back = |group| group != drawn && tries(group);
     scratch.lend();
-    tries(drawn)
-        || falls_back(1)
-        || falls_back(2)
-        || falls_back(0)
-        || take_ejected(scratch, turn, drawn).is_some()
+    if tries(drawn) || falls_back(1) || falls_back(2) || falls_back(0) {
+        return true;
+    }
+    // A task that has only missed this SYN is a better choice than an ejected one.
+    if core::mem::take(&mut scratch.choice.retry.avoids) {
+        return false;
+    }
+    scratch.choice.are_all_ejected = true;
+    take_ejected(scratch, turn, drawn).is_some()
 }
 
 #[inline(never)]
@@ -242,7 +247,10 @@ extern "C" fn compare_next_backend() -> bool {
     let floor = u32::from(level >= quota::capacity(choice)) * OVER_QUOTA;
     let search = &mut choice.search;
     search.counts_healthy |= level != 0;
-    let is_avoided = choice.is_retry && choice.unanswering.is(&scratch.backend.address)
+    // The last 32 bits tell a service's tasks apart, and need less stack than all 128.
+    let (retry, task) = (&choice.retry, scratch.backend.address.v4().raw());
+    let has_failed = retry.failed.v4().raw() == task || retry.failed_before == task;
+    let is_avoided = retry.avoids && has_failed
         || target.is_some_and(|target| field!(target.health).get().is_ejected(search.now));
     search.avoided += u32::from(is_avoided);
     if !is_avoided {

@@ -2,12 +2,13 @@
 
 use aya_ebpf::bindings::BPF_NOEXIST;
 use orch_ebpf_common::balance::{awaits_target, is_balanced, is_open, target_of};
-use orch_ebpf_common::{Backend, Flow, FlowKey, Health, Load, Phase, Target};
+use orch_ebpf_common::headers::TcpHeader;
+use orch_ebpf_common::{Backend, Be16, Flow, FlowKey, Health, Load, Phase, Target};
 
-use crate::conntrack::flow::set_other_key;
 use crate::kernel::clock::now;
+use crate::lb::retry;
 use crate::parse::packet::Packet;
-use crate::state::maps::{EJECTIONS, OPENING, TARGETS};
+use crate::state::maps::{EJECTIONS, TARGETS};
 use crate::state::scratch::Scratch;
 use crate::state::shared::{Shared, field};
 
@@ -17,6 +18,7 @@ const ENDED: u32 = 2;
 const SYN_SENT: u32 = 4;
 const ACCEPTED: u32 = 8;
 const FAILED: u32 = 16;
+const MISSED: u32 = 32;
 
 /// After losing this many races with other CPUs, a count is left to the daemon's correction.
 const ATTEMPTS: u32 = 4;
@@ -29,9 +31,21 @@ pub fn mark(packet: &Packet, scratch: &mut Scratch) {
     }
     if scratch.forward.flags & Flow::DIRECT_RETURN != 0 {
         scratch.reply.flags |= Flow::BYPASSED;
-    } else if packet.opens() {
+    } else if packet.opens() && !has_data(packet) {
         scratch.reply.flags |= Flow::SAW_SYN;
+        retry::prepare(scratch);
     }
+}
+
+/// A task may act on the data of a SYN (TCP Fast Open), so that must never go to a second one.
+#[inline(never)]
+fn has_data(packet: &Packet) -> bool {
+    let offset = packet.ip.l4 + core::mem::offset_of!(TcpHeader, data_offset);
+    let words = packet
+        .skb
+        .load::<Be16>(offset)
+        .map_or(0, |it| it.get() >> 12);
+    packet.ip.l4 + 4 * usize::from(words) < packet.ip.end
 }
 
 /// Counts the new conversation whose replies have the flow `scratch.reply`.
@@ -70,30 +84,17 @@ pub fn fail_if_unanswered(key: &FlowKey, reply: Shared<Flow>) -> bool {
     fails
 }
 
-/// For a SYN that has the flow `scratch.forward` already: whether it needs another backend, because
-/// the first has not responded. Clients retransmit after a second (RFC 6298). It also needs a new
-/// decision if the task has rejected its port, and no reset of the client has freed that.
-#[inline(never)]
-pub fn gives_up(scratch: &mut Scratch) -> bool {
-    set_other_key(scratch);
-    let key = &scratch.reply_key;
-    let Some(reply) = Shared::of_table(&OPENING, key) else {
-        return false;
-    };
-    if field!(reply.flags).get() & Flow::PORT_BUSY != 0 {
-        return true;
-    }
-    // After an ICMP error, only the flow for replies is closed.
-    let has_failed = field!(reply.phase).get() == Phase::Closed as u8
-        || scratch.forward.opened < now() && fail_if_unanswered(key, reply);
-    if !has_failed {
-        return false;
-    }
-    // A late SYN-ACK must not reach the client, whose segments now go to another backend.
-    _ = OPENING.remove(key);
-    scratch.choice.is_retry = true;
-    scratch.choice.unanswering = scratch.forward.destination;
-    true
+/// Ends a connection whose SYN goes to another task after a few milliseconds.
+#[inline(always)]
+pub fn abandon(key: &FlowKey, reply: Shared<Flow>) {
+    field!(reply.phase).set(Phase::Closed as u8);
+    update_target(key, field!(reply.opened).get(), MISSED | ENDED);
+}
+
+/// Records that a target has accepted such a connection after all.
+#[inline(always)]
+pub fn acquit(key: &FlowKey) {
+    update_target(key, 0, ACCEPTED);
 }
 
 /// Records `events` of a connection that began at `opened` and whose replies have this key.
@@ -144,7 +145,7 @@ fn find_or_add(key: &Backend) -> Option<Shared<Target>> {
 fn update_health(shared: Shared<Health>, events: u32, now: u32) {
     let mut health = shared.get();
     let was_ejected = health.ejections != 0;
-    if events & FAILED != 0 {
+    if events & FAILED != 0 || events & MISSED != 0 && health.is_silent(now) {
         health.fail(now);
         if !was_ejected
             && health.ejections != 0
@@ -152,7 +153,9 @@ fn update_health(shared: Shared<Health>, events: u32, now: u32) {
         {
             total.add(1);
         }
-    } else if events & ACCEPTED != 0 && health.failures != 0 {
+    } else if events & MISSED != 0 && health.until == 0 {
+        health.until = now;
+    } else if events & ACCEPTED != 0 && (health.failures != 0 || health.until != 0) {
         health = Health::default();
     } else if events & SYN_SENT != 0 && was_ejected {
         health.connect(now);

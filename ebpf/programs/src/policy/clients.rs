@@ -136,7 +136,7 @@ extern "C" fn is_banned() -> bool {
 
 /// Tasks and translated IPv6 clients appear under a node's address, so it is never shut out.
 #[inline(always)]
-fn is_node(address: &Address) -> bool {
+pub fn is_node(address: &Address) -> bool {
     let own = EndpointKey {
         vni: Vni::HOST,
         address: *address,

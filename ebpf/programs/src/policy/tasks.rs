@@ -17,6 +17,7 @@ use crate::kernel::clock::now;
 use crate::parse::packet::{Kind, Packet};
 use crate::policy::rules::{identity, policy_allows, port_of};
 use crate::route::decision::{Outcome, REFUSED};
+use crate::route::gateway;
 use crate::state::scratch::{Scratch, copy, scratch};
 use crate::state::shared::{Shared, field};
 use crate::state::{event, maps};
@@ -111,6 +112,10 @@ extern "C" fn check_policy(is_tcp: bool, has_ports: bool, begins: bool) -> u32 {
     attempt.seen.port = port_of(has_ports, key.destination_port);
     scratch.lend();
     if !policy_allows(vni.get(), is_new) {
+        if !is_tcp {
+            // The entry may name the wrong end as the client, if the stream is older than it.
+            _ = CONVERSATIONS.remove(&scratch.attempt.key);
+        }
         return DENIED;
     }
     if !is_tcp && server.is_some() {
@@ -159,7 +164,7 @@ fn identity_of(vni: Vni, address: &Address) -> Option<&'static Identity> {
 }
 
 /// The result for a destination in the network that has no identity; `None` for one outside. The
-/// gateway and unused addresses are no concern of policy.
+/// gateway's own services and unused addresses are no concern of policy.
 #[inline(always)]
 fn without_identity(key: &FlowKey) -> Option<u32> {
     let (vni, address) = (key.vni, key.destination);
@@ -168,22 +173,21 @@ fn without_identity(key: &FlowKey) -> Option<u32> {
     {
         return Some(UNKNOWN);
     }
-    maps::subnet(vni, address).map(|_| ALLOWED)
+    let subnet = maps::subnet(vni, address)?;
+    (!gateway::leads_to_host(key, subnet)).then_some(ALLOWED)
 }
 
-/// Records that a task of another host has sent the packet with the key `scratch.key`, so that the
-/// receiver may reply.
+/// Records that a task has sent the packet with the key `scratch.key`, so that the receiver may
+/// reply. This is done without any policy too, because the first one applies to running streams.
 #[inline(always)]
-pub fn note_arrival(packet: &Packet, scratch: &mut Scratch) {
-    if packet.config.flags & Config::POLICY != 0
-        && !matches!(packet.kind, Kind::Tcp | Kind::IcmpError)
-    {
+pub fn note_datagram(packet: &Packet, scratch: &mut Scratch) {
+    if !matches!(packet.kind, Kind::Tcp | Kind::IcmpError) {
         scratch.lend();
         note_conversation(packet.opens() || packet.kind == Kind::EchoRequest);
     }
 }
 
-/// Does the work of [`note_arrival`]. Exported, so that the verifier checks it only once.
+/// Does the work of [`note_datagram`]. Exported, so that the verifier checks it only once.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn note_conversation(begins: bool) -> bool {

@@ -6,6 +6,7 @@ use aya_ebpf::bindings::{
     BPF_FIB_LKUP_RET_NO_SRC_ADDR, BPF_FIB_LKUP_RET_NOT_FWDED, BPF_FIB_LKUP_RET_SUCCESS,
     BPF_FIB_LOOKUP_SRC,
 };
+use orch_ebpf_common::headers::UDP;
 use orch_ebpf_common::{
     Address, Be32, Config, Delivery, DropReason, EndpointKey, Floating, Flow, Network, Origin, Vni,
 };
@@ -86,6 +87,26 @@ fn try_leave(packet: &Packet, scratch: &mut Scratch) -> Outcome {
         None if Floating::number(*local) != 0 => refusal::unpublished(packet, scratch),
         None => to_host(packet, scratch, destination),
     }
+}
+
+/// Decides on a packet to a gateway that stands for this host. It reaches the ports that are
+/// published on all addresses, and the processes that listen on the host's own.
+#[inline(never)]
+pub fn through_gateway(packet: &Packet, scratch: &mut Scratch) -> i32 {
+    let (ip, port) = (&packet.ip, packet.destination_port);
+    if ip.protocol == UDP && port.get() == packet.config.tunnel_port {
+        return verdict(Err(DropReason::NoTunnel));
+    }
+    if frontend::at_address(&mut scratch.frontend, &ip.destination, 0, ip.protocol, port).is_some()
+    {
+        scratch.reply_path = ReplyPath::TASK;
+        return PUBLISHED;
+    }
+    let host = packet.config.outside(ip.is_v4);
+    if host.is(&Address::UNSPECIFIED) {
+        return no_route(DropReason::NoRoute);
+    }
+    verdict(to_host(packet, scratch, host))
 }
 
 /// Prepares the flow from a task to this host itself in `scratch.forward`, and returns the decision

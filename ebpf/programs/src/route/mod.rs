@@ -5,6 +5,7 @@ pub mod decision;
 pub mod deliver;
 pub mod egress;
 pub mod exit;
+pub mod gateway;
 pub mod hop;
 pub mod mtu;
 pub mod new_address;

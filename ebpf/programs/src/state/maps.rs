@@ -23,7 +23,7 @@ use crate::state::shared::{Shared, field};
 /// Numbers of entries, which are the sizes of most maps. If such a number is changed here, the
 /// loader replaces the pinned maps of the old size by new ones, as if the layout had changed.
 pub const MANY: u32 = 65_536;
-const SOME: u32 = 4_096;
+pub const SOME: u32 = 4_096;
 const RING_BYTES: u32 = 256 * 1024;
 
 #[map]
@@ -111,7 +111,7 @@ pub static TARGETS: LruHashMap<Backend, Target> = LruHashMap::pinned(TARGET_ENTR
 pub static EJECTIONS: Array<u64> = Array::pinned(1, 0);
 /// The flows of proven conversations: packets have shown that both sides take part in them.
 #[map]
-pub static FLOWS: LruHashMap<FlowKey, Flow> = LruHashMap::pinned(FLOW_ENTRIES, 0);
+pub static FLOWS: HashMap<FlowKey, Flow> = HashMap::pinned(FLOW_ENTRIES, 0);
 
 /// The flows of conversations that are not proven yet: no packet has shown that both sides take
 /// part.
@@ -256,8 +256,8 @@ pub fn note_lent_port() {
 /// conversations. If the daemon writes a new result during this call, the old and the new one may
 /// be mixed. This affects only one conversation.
 #[inline(always)]
-pub fn sharing() -> Option<Sharing> {
-    Shared::of_array(&SHARING, 0).map(Shared::get)
+pub fn sharing() -> Option<Shared<Sharing>> {
+    Shared::of_array(&SHARING, 0)
 }
 
 /// The number of conversations that a client or a service had when the daemon last counted them. 0

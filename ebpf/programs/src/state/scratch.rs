@@ -53,6 +53,9 @@ pub struct Scratch {
     /// The result of the daemon's last count: how much room the connection table has for new
     /// conversations, see [`crate::conntrack::share`].
     pub sharing: Sharing,
+    /// The keys of a conversation that may be removed, see [`crate::conntrack::table`].
+    pub expired: FlowKey,
+    pub expired_reply: FlowKey,
     /// The chosen backend.
     pub backend: Backend,
     /// How the replies of a new conversation are delivered.
@@ -116,9 +119,22 @@ pub struct Choice {
     pub frontend: Frontend,
     /// The state of the search for a backend.
     pub search: Search,
-    /// Whether the packet is a retransmitted SYN that the task `unanswering` has not answered.
-    pub is_retry: bool,
-    pub unanswering: Address,
+    pub retry: Retry,
+    /// Whether the search has found no healthy backend.
+    pub are_all_ejected: bool,
+}
+
+/// What is known about the earlier attempts of a repeated SYN, see [`crate::lb::retry`].
+#[repr(C)]
+pub struct Retry {
+    /// Whether the search avoids the tasks below.
+    pub avoids: bool,
+    /// The task that has not accepted it.
+    pub failed: Address,
+    /// The last word of the address of the one before, or 0.
+    pub failed_before: u32,
+    /// How many tasks may still refuse it; 0 if its client has Linux's timer.
+    pub attempts: u32,
 }
 
 /// The state of a search among backends. In a map, so that the verifier follows one path for it.
@@ -300,7 +316,7 @@ static SCRATCH: PerCpuArray<Scratch> = PerCpuArray::with_max_entries(1, 0);
 pub fn clear() {
     if let Ok(scratch) = scratch() {
         scratch.key.protocol = 0;
-        scratch.choice.is_retry = false;
+        (scratch.choice.retry.avoids, scratch.choice.retry.attempts) = (false, 0);
     }
     if let Ok(room) = room() {
         room.tag = Tag::NONE;

@@ -11,7 +11,7 @@
 
 use core::arch::asm;
 
-use aya_ebpf::maps::{Array, LruHashMap};
+use aya_ebpf::maps::{Array, HashMap, LruHashMap};
 use orch_ebpf_common::Flow;
 
 use crate::kernel::numbers::opaque;
@@ -32,6 +32,26 @@ impl<T> Clone for Shared<T> {
 }
 
 impl<T> Copy for Shared<T> {}
+
+/// A hash table whose values the programs change.
+pub trait Table<K, V> {
+    /// A pointer to the value with this key.
+    fn pointer(&self, key: &K) -> Option<*mut V>;
+}
+
+impl<K, V> Table<K, V> for HashMap<K, V> {
+    #[inline(always)]
+    fn pointer(&self, key: &K) -> Option<*mut V> {
+        self.get_ptr_mut(key)
+    }
+}
+
+impl<K, V> Table<K, V> for LruHashMap<K, V> {
+    #[inline(always)]
+    fn pointer(&self, key: &K) -> Option<*mut V> {
+        self.get_ptr_mut(key)
+    }
+}
 
 /// Gives access to one field of a [`Shared`] value, as in `field!(flow.phase).get()`.
 macro_rules! field {
@@ -72,8 +92,8 @@ impl<T: Copy> Shared<T> {
 
     /// Looks up `key` in `table`, and returns a pointer to its value. `None` if the key is missing.
     #[inline(always)]
-    pub fn of_table<K>(table: &LruHashMap<K, T>, key: &K) -> Option<Self> {
-        table.get_ptr_mut(key).map(Self)
+    pub fn of_table<K>(table: &impl Table<K, T>, key: &K) -> Option<Self> {
+        table.pointer(key).map(Self)
     }
 
     /// A pointer to the element `index` of `array`. `None` if the index is out of range.

@@ -18,6 +18,7 @@ use orch_ebpf_common::{
 use crate::conntrack::recent::Way;
 use crate::conntrack::{floating, flow, follow, fragment, recent};
 use crate::kernel::skb::Skb;
+use crate::lb::retry;
 use crate::parse::packet::{Headers, Kind, L3, Packet};
 use crate::policy;
 use crate::rewrite::{family, nat};
@@ -229,7 +230,7 @@ fn find_receiver(packet: &Packet, scratch: &mut Scratch) -> Option<Receiver> {
     let Some((entry, proven)) = flow::look_up(scratch) else {
         endpoint(vni, &packet.ip.source)?;
         let task = attached(vni, &packet.ip.destination)?;
-        policy::tasks::note_arrival(packet, scratch);
+        policy::tasks::note_datagram(packet, scratch);
         recent::remember(packet, vni, task);
         return Some(Receiver::Task(task));
     };
@@ -245,7 +246,9 @@ fn find_receiver(packet: &Packet, scratch: &mut Scratch) -> Option<Receiver> {
         Some(way) => &way.endpoint,
         None => attached(flow.vni, &flow.destination)?,
     };
-    if !follow::goes_on(packet, scratch, entry, proven, way) {
+    if !follow::goes_on(packet, scratch, entry, proven, way)
+        || !proven && retry::hides(packet, scratch, entry)
+    {
         return None;
     }
     if scratch.forward.delivery != ENDPOINT {

@@ -29,14 +29,18 @@ pub async fn describe(api: &Api, sheet: &mut Sheet) {
     sheet.value("orchd_remote_shells", help, api.shells.count());
     let plane = async {
         if let Some(plane) = api.daemon.plane() {
-            let ejected = tokio::time::timeout(PATIENCE, ejections(&plane));
-            if let (Ok(Some((current, total))), ()) =
-                tokio::join!(ejected, data_plane(&plane, sheet))
-            {
+            let ejected = tokio::time::timeout(PATIENCE, failures(&plane));
+            if let (Ok(Some(failures)), ()) = tokio::join!(ejected, data_plane(&plane, sheet)) {
                 let help = "Task ports that this node avoids after failed connections.";
-                sheet.value("orchd_ejected_ports", help, current);
+                sheet.value("orchd_ejected_ports", help, failures.ejected);
                 let help = "Times that this node has ejected a task port.";
-                sheet.counter("orchd_ejections", help, [(Vec::new(), total)]);
+                sheet.counter("orchd_ejections", help, [(Vec::new(), failures.ejections)]);
+                let help = "Connections that this node has retried on another task.";
+                sheet.counter(
+                    "orchd_retried_connections",
+                    help,
+                    [(Vec::new(), failures.retried)],
+                );
             }
         }
     };
@@ -134,11 +138,22 @@ fn of_member(member: &Member, sheet: &mut Sheet) {
     }
 }
 
-/// The number of ejections in force, and of all so far.
-async fn ejections(plane: &NetPlane) -> Option<(u64, u64)> {
+/// What the load balancer has done about tasks that accept no connections.
+struct Failures {
+    /// The ejections in force.
+    ejected: u64,
+    ejections: u64,
+    retried: u64,
+}
+
+async fn failures(plane: &NetPlane) -> Option<Failures> {
     let mut current = plane.ejections().await.ok()?;
     current.retain(|ejection| !ejection.remaining.is_zero());
-    Some((current.len() as u64, plane.ejections_total().await.ok()?))
+    Some(Failures {
+        ejected: current.len() as u64,
+        ejections: plane.ejections_total().await.ok()?,
+        retried: plane.retried_total().await.ok()?,
+    })
 }
 
 async fn data_plane(plane: &NetPlane, sheet: &mut Sheet) {

@@ -70,6 +70,14 @@ impl State {
         self.cluster().is_some_and(|cluster| cluster.is_confined)
     }
 
+    /// Whether TCP connections inside the cluster have short timers. Both ends need them, so they
+    /// begin when all nodes are upgraded.
+    pub fn has_short_timers(&self) -> bool {
+        self.cluster().is_some_and(|cluster| {
+            cluster.level >= Level::CURRENT && cluster.spec.options().short_timers
+        })
+    }
+
     /// Whether a service gets no tasks until a user of the rehearsal starts it.
     pub fn is_stopped_for_rehearsal(&self, service: &ServiceId) -> bool {
         let cluster = self.cluster();

@@ -221,7 +221,14 @@ impl Shown for Network {
             0 => "open",
             _ => "internal",
         };
-        reach.to_owned() + &flags(self.flags, &[(Self::ENCRYPTED, "encrypted")])
+        reach.to_owned()
+            + &flags(
+                self.flags,
+                &[
+                    (Self::ENCRYPTED, "encrypted"),
+                    (Self::GATEWAY_IS_HOST, "gateway-is-host"),
+                ],
+            )
     }
 }
 
@@ -309,6 +316,7 @@ impl Shown for Frontend {
             (Self::LEAST_CONNECTIONS, "least-connections"),
             (Self::ROUND_ROBIN, "round-robin"),
             (Self::HASH, "hash"),
+            (Self::LINUX_TIMERS, "linux-timers"),
         ];
         let groups = [("canary", self.canary), ("near", self.near)].into_iter();
         let groups: String = groups
@@ -360,7 +368,8 @@ impl Shown for Config {
     fn shown(&self) -> String {
         format!(
             "node {} outside {} {} devices vxlan {} host {} uplink {} mtu {} flags {} \
-             tunnel port {} ephemeral ports {}-{} encryption port {} mtu {} splitter {} {}",
+             tunnel port {} ephemeral ports {}-{} encryption port {} mtu {} splitter {} {} \
+             rto-min {}ms syn {} ticks",
             ip(self.node),
             ip(self.outside_v4),
             ip(self.outside_v6),
@@ -375,7 +384,9 @@ impl Shown for Config {
             self.encryption_port,
             self.encrypted_mtu,
             self.splitter_ifindex,
-            self.splitter_peer_ifindex
+            self.splitter_peer_ifindex,
+            self.timers.rto_min,
+            self.timers.syn_ticks
         )
     }
 }

@@ -62,6 +62,8 @@ impl ChangedEntries {
             identities,
             bans,
             node_addresses,
+            short_timers,
+            linux_timers,
             // The caller follows these by itself.
             encrypting: _,
             leased: _,
@@ -76,6 +78,9 @@ impl ChangedEntries {
             (peers, down, *packet_bytes) == others && *uses_encryption == before.uses_encryption;
         let hosts = (&before.awaited_hosts, &before.awaited, &before.zones);
         if !is_same || (awaited_hosts, awaited, zones) != hosts || *floating != before.floating {
+            return None;
+        }
+        if *short_timers != before.short_timers || *linux_timers != before.linux_timers {
             return None;
         }
         let (old_networks, new_networks) = differing(&before.networks, networks);
@@ -223,6 +228,7 @@ pub(crate) fn host_operations(
         attachments: held.attachments.clone(),
         sandbox_addresses: held.sandbox_addresses.clone(),
         resolvers: held.resolvers.clone(),
+        socket_networks: held.socket_networks.clone(),
         ..Tables::default()
     };
     let endpoints = local.iter().chain(wanted.tables.endpoints.keys());

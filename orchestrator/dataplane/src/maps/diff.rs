@@ -51,6 +51,16 @@ pub(crate) fn diff(held: &Tables, wanted: &Wanted) -> Vec<Operation> {
     names.table(&held.suffixes, &tables.suffixes, Operation::Suffix);
     names.table(&held.sandboxes, &tables.sandboxes, Operation::Sandbox);
     names.table(&held.resolvers, &tables.resolvers, Operation::Resolver);
+    names.table(
+        &held.linux_timers,
+        &tables.linux_timers,
+        Operation::LinuxTimers,
+    );
+    names.table(
+        &held.socket_networks,
+        &tables.socket_networks,
+        Operation::SocketNetwork,
+    );
 
     let Services {
         steps: services, ..

@@ -82,6 +82,7 @@ pub(crate) fn options(pool: &Pool, is_published: bool, is_v4: bool) -> Frontend 
                 is_published && pool.sources.allows_nodes,
                 Frontend::SOURCES_NODES,
             )
+            | flag(pool.linux_timers, Frontend::LINUX_TIMERS)
             | flag(pool.holds, Frontend::HOLDS)
             | flag(pool.retired, Frontend::RETIRED),
         affinity: pool.affinity.unwrap_or_default(),

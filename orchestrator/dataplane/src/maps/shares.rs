@@ -15,7 +15,6 @@ use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, ServiceCounters, Sharing};
 
 use crate::error::Error;
 use crate::maps::pins::{TableFill, capacity, for_each_entry, pinned, pinned_array};
-use crate::maps::sizes::Cpus;
 use crate::system::kernel;
 
 /// Seconds for which the programs use the last numbers that they got.
@@ -24,6 +23,8 @@ const VALID_SECONDS: u32 = 10;
 const COUNT_SECONDS: u32 = 30;
 /// They are counted earlier when this part of the table may have been filled.
 const COUNT_PART: u64 = 64;
+/// The part of the table that is left to the owners with few conversations.
+const RESERVE_PART: u32 = 8;
 /// Most entries that are removed after one count, to limit the memory for their keys.
 const REMOVED_MAX: usize = 1 << 16;
 
@@ -43,10 +44,9 @@ pub struct FlowShares {
     last: Option<Last>,
 }
 
-/// The conversations that fit into the connection table without evicting any. Each has an entry for
-/// both directions.
+/// The conversations that fit into the connection table. Each has an entry for both directions.
 fn room(maps: &Path) -> Result<u32, Error> {
-    Ok(Cpus::of_host()?.usable(capacity(maps, "FLOWS")?) / 2)
+    Ok(capacity(maps, "FLOWS")? / 2)
 }
 
 /// How full the connection table was a moment ago. It counts as empty before the first count.
@@ -139,6 +139,7 @@ impl FlowShares {
         let sharing = Sharing {
             until: now + VALID_SECONDS,
             free,
+            reserve: self.room / RESERVE_PART,
             seed: self.seed,
         };
         let written = self.sharing.set(0, &sharing, 0);
@@ -156,7 +157,7 @@ impl FlowShares {
                 if self
                     .flows
                     .get(&key, 0)
-                    .is_ok_and(|flow| is_over(&key, &flow, now))
+                    .is_ok_and(|flow| flow.is_disposable(&key, now))
                     && self.flows.remove(&key).is_ok()
                 {
                     census.entries -= 1;
@@ -212,7 +213,7 @@ impl Census {
 
     fn add(&mut self, key: &FlowKey, flow: &Flow) {
         self.entries += 1;
-        if is_over(key, flow, self.now) {
+        if flow.is_disposable(key, self.now) {
             if self.over.len() < REMOVED_MAX {
                 self.over.push(*key);
             }
@@ -241,29 +242,12 @@ impl Census {
     }
 
     /// The owners with many conversations, in a table for `room` conversations in which `free` more
-    /// have a place. None while more than an eighth is free.
+    /// have a place. A burst can reach the reserve before the next count, so they are always named.
     fn with_many(&self, free: u32, room: u32) -> BTreeMap<u32, u32> {
-        const PART: u32 = 8;
-        if free > room / PART {
-            return BTreeMap::new();
-        }
-        let many = (0..)
-            .zip(&self.held)
-            .filter(|(_, held)| **held > free / PART);
+        let few = free.min(room / RESERVE_PART) / RESERVE_PART;
+        let many = (0..).zip(&self.held).filter(|(_, held)| **held > few);
         many.map(|(place, held)| (place, *held)).collect()
     }
-}
-
-/// Whether a conversation can be forgotten when others need its room.
-fn is_over(key: &FlowKey, flow: &Flow, now: u32) -> bool {
-    // The entry of a question has the name server's port where that of the answers has the
-    // client's.
-    let answers = Flow {
-        source_port: key.destination_port,
-        ..*flow
-    };
-    let protocol = key.protocol;
-    flow.is_over(protocol, now) || answers.is_over(protocol, now) || flow.is_stale(protocol, now)
 }
 
 #[cfg(test)]
@@ -316,28 +300,29 @@ mod tests {
         assert_eq!(census.held[place as usize], 1);
         let many: Vec<u32> = census.with_many(1000, 8000).into_values().collect();
         assert_eq!(many, [200]);
-        assert!(census.with_many(1001, 8000).is_empty(), "room is not short");
+        assert_eq!(census.with_many(7000, 8000).len(), 1);
+        assert!(census.with_many(70_000, 80_000).is_empty());
     }
 
     #[test]
     fn answered_dns_flow_can_be_removed_sooner_than_other_idle_udp_flows() {
         let (mut key, flow) = conversation(7, 40_000, Flow::OVER_IDLE_SECONDS + 1);
-        assert!(!is_over(&key, &flow, NOW));
+        assert!(!flow.is_disposable(&key, NOW));
         key.destination_port = Be16::new(53);
-        assert!(is_over(&key, &flow, NOW));
+        assert!(flow.is_disposable(&key, NOW));
         let answers = Flow {
             source_port: key.destination_port,
             ..flow
         };
-        assert!(is_over(&key.reversed(Vni::HOST), &answers, NOW));
+        assert!(answers.is_disposable(&key.reversed(Vni::HOST), NOW));
     }
 
     #[test]
     fn idle_tcp_connection_is_not_removed_when_room_is_short() {
         let (mut key, flow) = conversation(7, 1, 3600);
-        assert!(is_over(&key, &flow, NOW));
+        assert!(flow.is_disposable(&key, NOW));
         key.protocol = 6;
-        assert!(!is_over(&key, &flow, NOW));
+        assert!(!flow.is_disposable(&key, NOW));
     }
 
     #[test]

@@ -33,6 +33,7 @@ const HASH: u32 = bpf_map_type::BPF_MAP_TYPE_HASH as u32;
 const LRU_HASH: u32 = bpf_map_type::BPF_MAP_TYPE_LRU_HASH as u32;
 const ARRAY: u32 = bpf_map_type::BPF_MAP_TYPE_ARRAY as u32;
 const PER_CPU_ARRAY: u32 = bpf_map_type::BPF_MAP_TYPE_PERCPU_ARRAY as u32;
+const QUEUE: u32 = bpf_map_type::BPF_MAP_TYPE_QUEUE as u32;
 const RING: u32 = bpf_map_type::BPF_MAP_TYPE_RINGBUF as u32;
 
 /// What decides the sizes of the tables. Their memory is allocated at the start, and a changed size
@@ -112,11 +113,15 @@ impl TableSizes {
         for (name, map) in &mut object.maps {
             map.set_max_entries(self.entries(name, map, cpus));
         }
+        let flows = object.maps.get("FLOWS").map_or(0, Map::max_entries);
+        if let Some(expiring) = object.maps.get_mut("EXPIRING") {
+            expiring.set_max_entries(flows / 2);
+        }
     }
 
     fn entries(&self, name: &str, map: &Map, cpus: Cpus) -> u32 {
         let reduced = map.max_entries() / self.divisor();
-        if map.map_type() == LRU_HASH {
+        if map.map_type() == LRU_HASH || name == "FLOWS" {
             let named = match name {
                 "FLOWS" => self.flows,
                 "OPENING" => self.opening,
@@ -152,9 +157,9 @@ impl Allocation {
     }
 }
 
-/// Whether a map is a hash table, whose size makes no difference to the verifier.
-pub(crate) fn is_hash(map: &Map) -> bool {
-    matches!(map.map_type(), HASH | LRU_HASH)
+/// Whether a map's size makes no difference to the verifier.
+pub(crate) fn has_any_size(map: &Map) -> bool {
+    matches!(map.map_type(), HASH | LRU_HASH | QUEUE)
 }
 
 /// The memory of an empty map, as in `kernel/bpf/hashtab.c` and `arraymap.c`.
@@ -170,6 +175,7 @@ fn bytes(map: &Map, cpus: Cpus) -> u64 {
         HASH | LRU_HASH => buckets + entries * (ENTRY_HEADER + key + value),
         ARRAY => entries * value,
         PER_CPU_ARRAY => entries * (POINTER + value * u64::from(cpus.possible)),
+        QUEUE => entries * u64::from(map.value_size()),
         RING => entries,
         _ => 0,
     }

@@ -90,6 +90,8 @@ macro_rules! with_maps {
             reverse, Reverse, "REVERSE_NAMES", HashMap, NameKey => WireName;
             suffixes, Suffix, "SUFFIXES", HashMap, Vni => WireName;
             resolvers, Resolver, "RESOLVERS", HashMap, u64 => Address;
+            socket_networks, SocketNetwork, "SOCKET_NETWORKS", HashMap, SandboxAddressKey => Vni;
+            linux_timers, LinuxTimers, "LINUX_TIMERS", HashMap, EndpointKey => u32;
         }
     };
 }
@@ -149,6 +151,7 @@ impl Operation {
                 | Self::Attachment(_)
                 | Self::SandboxAddress(_)
                 | Self::Sandbox(_)
+                | Self::SocketNetwork(_)
         )
     }
 

@@ -102,6 +102,16 @@ impl Targets {
         total.map_err(Error::map("read", "EJECTIONS"))
     }
 
+    /// How many connections were retried on another task since the maps were created.
+    ///
+    /// # Errors
+    ///
+    /// When the map cannot be read.
+    pub fn retried_total(&self) -> Result<u64, Error> {
+        let total = pinned_array(&self.maps, "RETRIED")?.get(&0, 0);
+        total.map_err(Error::map("read", "RETRIED"))
+    }
+
     /// Corrects the counts, and forgets targets whose task is gone or that no client has tried for
     /// long. `clock` is [`Self::now`], except in tests.
     ///

@@ -71,6 +71,10 @@ impl Wanted {
         for (vni, network) in &desired.networks {
             add_network(&mut wanted.tables, *vni, network);
         }
+        for (vni, address) in &desired.linux_timers {
+            let key = endpoint_key(common_vni(*vni), *address);
+            wanted.tables.linux_timers.insert(key, 1);
+        }
         wanted.with_host(desired, host)
     }
 
@@ -328,7 +332,9 @@ pub(crate) fn add_network(
 ) {
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     let is_encrypted = network.encryption == Encryption::Encrypted;
-    let flags = flag(network.internal, Network::INTERNAL) | flag(is_encrypted, Network::ENCRYPTED);
+    let flags = flag(network.internal, Network::INTERNAL)
+        | flag(is_encrypted, Network::ENCRYPTED)
+        | flag(network.gateway_is_host, Network::GATEWAY_IS_HOST);
     tables.networks.insert(common_vni(vni), Network { flags });
     if let Some(name) = WireName::new(&network.name) {
         tables.suffixes.insert(common_vni(vni), name);
@@ -368,6 +374,10 @@ fn add_attachment(
         tables
             .sandbox_addresses
             .insert(SandboxAddressKey { sandbox, address }, vni);
+        if let Some(sandbox) = host.cookies.of(&attachment.sandbox_id) {
+            let key = SandboxAddressKey { sandbox, address };
+            tables.socket_networks.insert(key, vni);
+        }
     }
     let namespace = host.namespaces.of(ifindex);
     // Docker's resolver has an IPv4 address, so only an IPv4 gateway can replace it.

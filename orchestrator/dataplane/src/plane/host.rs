@@ -218,6 +218,7 @@ impl DataPlane {
             splitter_peer_ifindex,
             encrypted_mtu: self.encrypted_mtu(),
             encryption_port: self.encryption.open_port(),
+            timers: self.timers(),
             reserved: 0,
             boot_time: self.boot_time,
             netns_cookie: kernel::netns_cookie()

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use orch_core::networking::network::Frontend;
 use orch_ebpf_common::{DropReason, ServiceCounters};
 
 use super::DataPlane;
@@ -16,7 +17,7 @@ use crate::maps::pins::{TableFill, capacity};
 use crate::maps::shares::{self, FlowShares};
 use crate::maps::sizes::TableSizes;
 use crate::maps::targets::Targets;
-use crate::sleep::clients::Clients;
+use crate::sleep::clients::{Clients, FixedAddress};
 use crate::sleep::held::HeldPackets;
 
 impl DataPlane {
@@ -114,14 +115,31 @@ impl DataPlane {
 
     /// The clients of the services in sleep groups, to be read on another thread.
     pub fn sleeper_clients(&self) -> Clients {
-        let gates = self
-            .desired
-            .iter()
-            .flat_map(|desired| desired.sleep.values());
-        let names = gates.flat_map(|gate| &gate.services);
+        let desired = self.desired.clone().unwrap_or_default();
+        let gates = Vec::from_iter(desired.sleep.values());
+        let names = gates.iter().flat_map(|gate| &gate.services);
+        let mut fixed = Vec::new();
+        for attachment in self.attachments() {
+            for address in attachment.addresses() {
+                let vni = attachment.vni;
+                let frontend = Frontend::Vip { vni, address };
+                if gates.iter().any(|it| it.members.contains(&(vni, address)))
+                    && desired.frontends.contains_key(&frontend)
+                {
+                    let sandbox = attachment.sandbox_id.clone().into();
+                    fixed.push(FixedAddress {
+                        sandbox,
+                        vni,
+                        address,
+                    });
+                }
+            }
+        }
         Clients {
+            fixed,
             maps: self.pins.maps(),
             services: names.map(|name| self.services.number(name)).collect(),
+            desired,
         }
     }
 
@@ -167,6 +185,7 @@ impl DataPlane {
             tunnel_port: self.vxlan_port,
             attached: Some(attached.collect()),
             ejections: self.targets().ejections().ok(),
+            timers: Some(self.timers()),
         };
         (self.node.advertised, host)
     }

@@ -1,5 +1,7 @@
 //! Brings the maps to their wanted content.
 
+use std::collections::BTreeSet;
+
 use orch_core::networking::network::DesiredNetwork;
 
 use super::{DataPlane, trial};
@@ -74,6 +76,23 @@ impl DataPlane {
             self.show_barriers();
         }
         rerouted.is_ok()
+    }
+
+    /// Leads connected UDP sockets to ports that are published now and were not before, and back
+    /// from those that are not published any more.
+    pub(super) fn lead_datagrams(&mut self) {
+        let ports = self.desired.as_ref().map(datagrams::published);
+        // An earlier daemon may have led some before this one has started.
+        if let Some(ports) =
+            ports.filter(|ports| self.in_charge && self.led.as_ref() != Some(ports))
+        {
+            datagrams::lead(datagrams::Change {
+                new: &ports - self.led.as_ref().unwrap_or(&BTreeSet::new()),
+                published: ports.clone(),
+                addresses: self.outside.addresses.clone(),
+            });
+            self.led = Some(ports);
+        }
     }
 
     /// Updates the cookies of the containers that can reach their gateways. Returns whether any has

@@ -118,6 +118,7 @@ fn add_trial(mut desired: DesiredNetwork, port: u16, node: IpAddr) -> DesiredNet
             gateway: Trial::GATEWAY.into(),
         }],
         internal: false,
+        gateway_is_host: false,
         encryption: Default::default(),
     };
     desired.networks.insert(VNI, network);

@@ -23,6 +23,7 @@ use crate::maps::keys::{network_of, socket};
 use crate::maps::pins::{for_each_entry, pinned};
 use crate::maps::policy::traffic;
 use crate::maps::targets::Targets;
+use crate::policy::gateway::leads_to_host;
 use crate::sockets::{Connection, connections, listening_ports};
 
 type Conversations = HashMap<MapData, FlowKey, u32>;
@@ -142,13 +143,17 @@ impl Survey {
         self.open(open.key.reversed(open.key.vni), open.sandbox, open.end)
     }
 
-    /// `None` if policy does not apply: the client is outside, or the server is the gateway.
+    /// `None` if policy does not apply: the client is outside, or orchd is the server.
     fn open<'a>(&'a self, key: FlowKey, sandbox: &'a str, end: Connection) -> Option<Open<'a>> {
         let (vni, identities) = (network_of(key.vni)?, &self.desired.identities);
         let destination = IpAddr::from(key.destination);
         let server = identities.get(&(vni, destination));
         let mut subnets = self.desired.networks.get(&vni)?.subnets.iter();
-        if server.is_none() && subnets.any(|subnet| subnet.range.contains(&destination)) {
+        let traffic = traffic(key.protocol, key.destination_port.get());
+        if server.is_none()
+            && subnets.any(|subnet| subnet.range.contains(&destination))
+            && !leads_to_host(&self.desired, vni, destination, traffic)
+        {
             return None;
         }
         Some(Open {

@@ -1,6 +1,7 @@
 //! The parts of network policy that depend on what happens on this host.
 
 pub(crate) mod connections;
+pub(crate) mod gateway;
 pub(crate) mod history;
 mod journal;
 pub(crate) mod observed;

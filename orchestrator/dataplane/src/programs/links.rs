@@ -19,7 +19,7 @@ use std::path::Path;
 use aya::programs::links::{FdLink, Link as _, LinkError};
 use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttach, TcError, TcHandle};
 use aya::programs::{
-    CgroupAttachMode, CgroupSockAddr, LinkOrder, ProgramError, ProgramFd, ProgramInfo,
+    CgroupAttachMode, CgroupSockAddr, LinkOrder, Program, ProgramError, ProgramFd, ProgramInfo,
     SchedClassifier, TcAttachType,
 };
 
@@ -92,7 +92,7 @@ impl Links {
     /// Returns whether another program had detached it.
     pub fn attach_cgroup(
         &self,
-        program: &mut CgroupSockAddr,
+        program: &mut Program,
         name: &'static str,
         cgroup: &File,
     ) -> Result<bool, Error> {
@@ -102,10 +102,15 @@ impl Links {
             Adopted::Detached => true,
             Adopted::Missing => false,
         };
-        let id = program
-            .attach(cgroup, CgroupAttachMode::Single)
-            .map_err(&failed)?;
-        let link = FdLink::try_from(program.take_link(id).map_err(&failed)?);
+        let mode = CgroupAttachMode::Single;
+        let link = if let Program::SockOps(program) = program {
+            let id = program.attach(cgroup, mode).map_err(&failed)?;
+            FdLink::try_from(program.take_link(id).map_err(&failed)?)
+        } else {
+            let program: &mut CgroupSockAddr = program.try_into().map_err(&failed)?;
+            let id = program.attach(cgroup, mode).map_err(&failed)?;
+            FdLink::try_from(program.take_link(id).map_err(&failed)?)
+        };
         self.pin(name, name, link)?;
         Ok(was_there)
     }

@@ -12,7 +12,7 @@ use std::panic::resume_unwind;
 use std::path::Path;
 use std::thread;
 
-use aya::programs::{CgroupSockAddr, Program, ProgramError, SchedClassifier};
+use aya::programs::{CgroupSockAddr, Program, ProgramError, SchedClassifier, SockOps};
 use aya::{Ebpf, EbpfLoader};
 use aya_obj::Object;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -21,7 +21,7 @@ use tokio::task::block_in_place;
 use crate::error::Error;
 use crate::maps::migrate;
 use crate::maps::pins::Pins;
-use crate::maps::sizes::{Allocation, Cpus, TableSizes, is_hash};
+use crate::maps::sizes::{Allocation, Cpus, TableSizes, has_any_size};
 use crate::netlink::Device;
 use crate::programs::links::Links;
 use crate::system::mounts;
@@ -125,9 +125,10 @@ impl DeviceProgram {
     }
 }
 
-/// Programs for the addresses to which this host's sockets connect and send. Each has the name of
-/// its hook.
-pub(crate) const SOCKET_PROGRAMS: [&str; 8] = [
+/// Programs for this host's sockets. Those for the addresses to which they connect and send have the
+/// names of their hooks.
+pub(crate) const SOCKET_PROGRAMS: [&str; 9] = [
+    "tcp_timers",
     "connect4",
     "connect6",
     "sendmsg4",
@@ -232,8 +233,7 @@ impl Programs {
         let cgroup = File::open(&root).map_err(Error::io(format!("open {}", root.display())))?;
         let mut again = Vec::new();
         for name in SOCKET_PROGRAMS {
-            let program = find(&mut self.ebpf, name)?.try_into();
-            let program: &mut CgroupSockAddr = program.map_err(wrong_type(name))?;
+            let program = find(&mut self.ebpf, name)?;
             if self.links.attach_cgroup(program, name, &cgroup)? {
                 again.push(format!("program {name} on sockets"));
             }
@@ -281,7 +281,7 @@ pub(crate) fn verify(dir: &Path) -> Result<BTreeMap<String, Verdict>, Error> {
     let (maps, mut loader) = (parse()?.maps, EbpfLoader::new());
     // No packet reaches these maps, and a small node has no memory for a second set.
     for (name, map) in &maps {
-        if is_hash(map) || name == "SERVICES" {
+        if has_any_size(map) || name == "SERVICES" {
             loader.map_max_entries(name, 1);
         }
     }
@@ -368,6 +368,9 @@ fn load(name: &str, program: &mut Program) -> Verdict {
     };
     if let Ok(classifier) = <&mut SchedClassifier>::try_from(&mut *program) {
         return classifier.load().map_err(failed);
+    }
+    if let Ok(program) = <&mut SockOps>::try_from(&mut *program) {
+        return program.load().map_err(failed);
     }
     let program: &mut CgroupSockAddr = program.try_into().map_err(failed)?;
     program.load().map_err(failed)

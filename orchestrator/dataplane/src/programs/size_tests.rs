@@ -28,13 +28,13 @@ fn allocated(sizes: TableSizes, cpus: Cpus) -> Allocation {
 #[test]
 fn tables_follow_the_memory_that_servers_report() {
     for (mebibytes, flows, most) in [
-        (0, 32_768, 30),
-        (960, 32_768, 30),
-        (1024, 32_768, 30),
-        (1950, 65_536, 43),
-        (3900, 131_072, 73),
-        (7700, 262_144, 133),
-        (1 << 20, 262_144, 133),
+        (0, 32_768, 32),
+        (960, 32_768, 32),
+        (1024, 32_768, 32),
+        (1950, 65_536, 46),
+        (3900, 131_072, 78),
+        (7700, 262_144, 141),
+        (1 << 20, 262_144, 141),
     ] {
         let found = allocated(for_memory(mebibytes), cpus(2, 2));
         assert_eq!(found.flows, flows, "{mebibytes} MiB");
@@ -82,10 +82,10 @@ fn named_sizes_win_over_the_memory() {
 #[test]
 fn tables_stay_modest_and_usable_with_128_cpus() {
     let bytes = |mebibytes, cpus| allocated(for_memory(mebibytes), cpus).bytes;
-    assert!(bytes(960, cpus(2, 128)) <= 35 * MB);
-    assert!(bytes(960, cpus(128, 128)) <= 75 * MB);
-    assert!(bytes(1 << 20, cpus(128, 128)) <= 165 * MB);
+    assert!(bytes(960, cpus(2, 128)) <= 37 * MB);
+    assert!(bytes(960, cpus(128, 128)) <= 77 * MB);
+    assert!(bytes(1 << 20, cpus(128, 128)) <= 173 * MB);
     let small = allocated(for_memory(960), cpus(128, 128));
     assert_eq!(small.fragments, 32_768);
-    assert_eq!(cpus(128, 128).usable(small.flows), 16_384);
+    assert_eq!(cpus(128, 128).usable(small.opening), 16_384);
 }

@@ -1,10 +1,12 @@
 //! Reads from the connection tables who has used the frontends of sleep groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use orch_core::networking::network::Vni;
+use orch_core::networking::network::{DesiredNetwork, Frontend, Vni};
 use orch_core::projects::sleep::Visit;
 use orch_ebpf_common::headers::UDP;
 use orch_ebpf_common::{Flow, FlowKey, Origin, Phase};
@@ -13,12 +15,48 @@ use crate::error::Error;
 use crate::maps::keys::network_of;
 use crate::maps::pins::for_each_entry;
 use crate::maps::targets::Targets;
+use crate::sandbox::Namespace;
+use crate::sockets::{established, listening_ports};
 
 /// The clients of some services that enter the cluster at this node.
 pub struct Clients {
     pub(crate) maps: PathBuf,
     /// The numbers of the services.
     pub(crate) services: BTreeSet<u32>,
+    /// The fixed addresses of their tasks on this node.
+    pub(crate) fixed: Vec<FixedAddress>,
+    pub(crate) desired: DesiredNetwork,
+}
+
+/// A fixed address has a frontend only while its service may sleep. Only the task's sockets show the
+/// connections from before.
+pub(crate) struct FixedAddress {
+    pub sandbox: PathBuf,
+    pub vni: Vni,
+    pub address: IpAddr,
+}
+
+impl FixedAddress {
+    /// The connections that other containers have opened to it.
+    fn visits(&self, desired: &DesiredNetwork) -> io::Result<Vec<Visit>> {
+        let mut accepted = Namespace::at(&self.sandbox)?.within(|| {
+            let (ports, mut connections) = (listening_ports()?, established()?);
+            connections.retain(|it| ports.contains(&it.local.port()));
+            Ok(connections)
+        })?;
+        accepted.retain(|it| {
+            it.local.ip() == self.address
+                && desired.endpoints.contains_key(&(self.vni, it.peer.ip()))
+        });
+        let visits = accepted.iter().map(|connection| Visit {
+            vni: Some(self.vni),
+            client: connection.peer.ip(),
+            backend: (self.vni, self.address),
+            is_open: true,
+            idle: Duration::ZERO,
+        });
+        Ok(visits.collect())
+    }
 }
 
 impl Clients {
@@ -34,12 +72,31 @@ impl Clients {
             for_each_entry(&self.maps, table, |key: &FlowKey, flow: &Flow| {
                 let is_balanced =
                     [Origin::Vip as u8, Origin::Published as u8].contains(&flow.origin);
-                if is_balanced && self.services.contains(&flow.service) {
+                if (is_balanced && self.services.contains(&flow.service)) || self.is_direct(flow) {
                     visits.insert(*key, visit(key, flow, is_proven, now));
                 }
             })?;
         }
-        Ok(visits.into_values().collect())
+        let mut visits = Vec::from_iter(visits.into_values());
+        for fixed in &self.fixed {
+            match fixed.visits(&self.desired) {
+                // The container has ended.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                found => visits.extend(found.map_err(Error::io("list a container's sockets"))?),
+            }
+        }
+        Ok(visits)
+    }
+
+    /// Whether a flow has led to a fixed address since before that got its frontend, as those of the
+    /// host's processes do.
+    fn is_direct(&self, flow: &Flow) -> bool {
+        let (vni, address) = (Vni(flow.vni.get()), flow.destination.into());
+        flow.origin == Origin::Direct as u8
+            && self
+                .desired
+                .frontends
+                .contains_key(&Frontend::Vip { vni, address })
     }
 }
 

@@ -328,6 +328,12 @@ fn new_descriptor(result: libc::c_long) -> io::Result<OwnedFd> {
     }
 }
 
+/// The length of a tick of the kernel's clock: 1 to 10 ms.
+pub(crate) fn tick() -> Duration {
+    let resolution = nix::time::ClockId::CLOCK_MONOTONIC_COARSE.res();
+    resolution.map_or(Duration::from_millis(10), Duration::from)
+}
+
 /// The kernel's monotonic clock, by which the programs note times.
 pub(crate) fn monotonic() -> Duration {
     let mut now = libc::timespec {

@@ -38,6 +38,7 @@ impl<'a> Cluster<'a> {
             name: format!("net{number}"),
             subnets,
             internal: false,
+            gateway_is_host: false,
             encryption: Encryption::Plain,
         };
         let both = vec![

@@ -17,14 +17,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Questions that have no answer yet.
 pub(super) type Asking = Option<JoinHandle<io::Result<BTreeSet<IpAddr>>>>;
 
-/// Waits for the hosts that do not answer. Safe to cancel.
-pub(super) async fn silent(asking: &mut Asking) -> io::Result<BTreeSet<IpAddr>> {
-    match asking {
-        Some(asked) => asked.await.unwrap_or_else(|error| Err(error.into())),
-        None => std::future::pending().await,
-    }
-}
-
 impl Owner {
     /// Asks the hosts that may be lost.
     pub(super) fn ask_hosts(&mut self) {

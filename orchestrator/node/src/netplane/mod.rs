@@ -13,6 +13,7 @@ mod inspection;
 mod lost;
 mod names;
 mod owner;
+mod round_trips;
 mod thread;
 mod upkeep;
 
@@ -40,6 +41,7 @@ pub use names::{Asked, Asker};
 use debounce::Debounce;
 use events::EventReader;
 use lost::Asking;
+use round_trips::Measuring;
 
 /// Maximum number of waiting requests. Each belongs to a container that is started or stopped.
 const QUEUE: usize = 64;
@@ -136,6 +138,7 @@ impl NetPlane {
             spare_at: Some(Instant::now()),
             asking: None,
             ask_at: None,
+            measuring: None,
         };
         let stop = CancellationToken::new();
         let owning = observe("data plane", owner.run());
@@ -280,6 +283,11 @@ impl NetPlane {
         self.look(|plane| plane.targets().ejections_total()).await
     }
 
+    /// How many connections this node has retried on another task.
+    pub async fn retried_total(&self) -> Result<u64, NetPlaneError> {
+        self.look(|plane| plane.targets().retried_total()).await
+    }
+
     /// Events of the first packets of connections, from now on. They slow down each new connection
     /// a little, until the receiver is dropped.
     pub async fn flow_events(&self) -> Result<broadcast::Receiver<FlowEvent>, NetPlaneError> {
@@ -350,6 +358,7 @@ struct Owner {
     asking: Asking,
     /// When they are asked next.
     ask_at: Option<Instant>,
+    measuring: Measuring,
 }
 
 /// Ticks with the daemon's other periodic work.

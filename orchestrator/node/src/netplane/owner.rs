@@ -1,15 +1,17 @@
 //! The loop of the task that owns the data plane.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_dataplane::{Error, FlowEvent};
 use orchd_loops::round;
 use tokio::sync::broadcast;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::events::EventReader;
-use super::{Applied, Command, NetPlaneError, Owner, every, inspection, lost};
+use super::{Applied, Command, NetPlaneError, Owner, every, inspection};
 
 /// Time between two checks for changes by other programs that the kernel does not report: settings
 /// of devices, attached programs.
@@ -22,6 +24,14 @@ const SPARE_PAUSE: Duration = Duration::from_millis(200);
 async fn until(moment: Option<Instant>) {
     match moment {
         Some(moment) => tokio::time::sleep_until(moment).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits for the result of a probe, or for ever if none is under way. Safe to cancel.
+async fn probed<T>(probe: &mut Option<JoinHandle<io::Result<T>>>) -> io::Result<T> {
+    match probe {
+        Some(probe) => probe.await.unwrap_or_else(|error| Err(error.into())),
         None => std::future::pending().await,
     }
 }
@@ -61,7 +71,8 @@ impl Owner {
                 _ = inspection.tick() => inspection.reset_after(inspection::heal(&mut self.plane)),
                 () = until(self.spare_at) => round(self.prepare()).await,
                 () = until(self.ask_at) => self.ask_hosts(),
-                silent = lost::silent(&mut self.asking) => self.give_up(silent),
+                silent = probed(&mut self.asking) => self.give_up(silent),
+                answers = probed(&mut self.measuring) => self.set_round_trips(answers),
             }
         }
     }
@@ -170,6 +181,7 @@ impl Owner {
         if self.settled(result).is_some() {
             tracing::debug!(version = desired.version, "desired network applied");
             self.ask_hosts();
+            self.measure_round_trips();
             self.done.send_replace(Some(Applied::new(desired)));
         }
     }
@@ -187,6 +199,7 @@ impl Owner {
     async fn repair(&mut self) {
         let result = self.plane.repair().await;
         self.settled(result);
+        self.measure_round_trips();
     }
 
     async fn prepare(&mut self) {

@@ -117,6 +117,15 @@ pub struct SwarmSettings {
     /// Delay before the tasks of an unreachable node fail over (ms|s|m|h) [default: 2500ms]
     #[arg(long, value_name = "DURATION")]
     pub host_loss_delay: Option<GoDuration>,
+    /// Give TCP connections inside the cluster short timers [default: true]
+    #[arg(
+        long,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = BoolishValueParser::new()
+    )]
+    pub short_timers: Option<bool>,
     /// What a task does by default when it must leave its volumes' node [default: prefer]
     #[arg(long, value_name = "POLICY", value_parser = ["prefer", "wait", "move"])]
     pub volumes: Option<String>,

@@ -1,10 +1,10 @@
 //! `swarm init` and `swarm update`: flags to the swarm's spec and the init request.
 
 use orch_api_types::{ClusterSpec, TaskDefaults, edit};
-use orch_common::labels::cluster::BYPASS_FIREWALL;
 use orch_common::labels::cluster::CRON_ZONE;
 use orch_common::labels::cluster::ENCRYPT_NETWORKS;
 use orch_common::labels::cluster::HOST_LOSS_DELAY;
+use orch_common::labels::cluster::{BYPASS_FIREWALL, SHORT_TIMERS};
 use orch_common::labels::volumes::POLICY as VOLUMES;
 use serde_json::{Value, json};
 
@@ -101,13 +101,14 @@ fn apply(spec: &mut ClusterSpec, settings: &SwarmSettings, root: &str) -> Result
         let millis = format!("{}ms", delay.0 / 1_000_000);
         spec.labels.insert(HOST_LOSS_DELAY.to_owned(), millis);
     }
-    if let Some(encrypts) = settings.encrypt_networks {
-        let value = encrypts.to_string();
-        spec.labels.insert(ENCRYPT_NETWORKS.to_owned(), value);
-    }
-    if let Some(bypasses) = settings.bypass_firewall {
-        let value = bypasses.to_string();
-        spec.labels.insert(BYPASS_FIREWALL.to_owned(), value);
+    for (label, setting) in [
+        (ENCRYPT_NETWORKS, settings.encrypt_networks),
+        (BYPASS_FIREWALL, settings.bypass_firewall),
+        (SHORT_TIMERS, settings.short_timers),
+    ] {
+        if let Some(value) = setting {
+            spec.labels.insert(label.to_owned(), value.to_string());
+        }
     }
     schedule::put_one(&mut spec.labels, CRON_ZONE, settings.cron_zone.as_deref());
     schedule::put_one(&mut spec.labels, VOLUMES, settings.volumes.as_deref());

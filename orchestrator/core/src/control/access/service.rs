@@ -120,6 +120,7 @@ impl Stack<'_> {
                     // Goes only to the task itself, or runs in it as its user.
                     primary: _,
                     direct_return: _,
+ short_timers: _,
                     drain: _,
                     retired: _,
                     ports,

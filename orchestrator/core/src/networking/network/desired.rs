@@ -24,6 +24,7 @@ pub(crate) use families::translates_ipv6;
 pub use follow::CommonNetwork;
 use hosts::is_down;
 pub use links::names_key;
+use orch_project::labels::DECLARED;
 pub use policies::of_service as identity_of;
 use pools::{pool, siblings};
 
@@ -57,6 +58,7 @@ pub fn common(state: &State) -> DesiredNetwork {
         tasks: state.tasks().collect(),
         ..View::without_objects(state)
     };
+    view.out.short_timers = state.has_short_timers();
     hosts::set(&mut view.out, state);
     hosts::set_zones(&mut view.out, state);
     for network in state.networks() {
@@ -164,6 +166,7 @@ fn add_network(out: &mut DesiredNetwork, network: &Network) {
         subnets: network.subnets.clone(),
         internal: network.spec.internal,
         encryption: network.encryption(),
+        gateway_is_host: network.spec.labels.contains_key(DECLARED),
     };
     out.networks.insert(network.vni, overlay);
 }
@@ -205,6 +208,9 @@ impl<'a> View<'a> {
             self.add_routes(service, &backends);
             self.add_service_names(service, tasks, &backends, names::Audience::Everyone);
             self.add_standbys(service);
+            if !options.short_timers {
+                self.add_linux_timers(service);
+            }
         }
         self.add_removed();
         self.add_retired(&serving);
@@ -217,6 +223,14 @@ impl<'a> View<'a> {
 
     fn vni(&self, network: &NetworkId) -> Option<Vni> {
         self.state.network(network).map(|network| network.vni)
+    }
+
+    fn add_linux_timers(&mut self, service: &Service) {
+        let tasks = self.state.tasks_of(Some(&service.id));
+        for task in tasks.filter(|task| task.holds_addresses()) {
+            let addresses = self.addresses(task);
+            self.out.linux_timers.extend(addresses);
+        }
     }
 
     fn add_vips(&mut self, service: &Service, options: &EndpointOptions, serving: &[&Arc<Task>]) {
@@ -424,6 +438,7 @@ impl<'a> View<'a> {
                     service: service.spec.name.clone(),
                     backends: siblings(&living, vni, address),
                     retired: true,
+                    linux_timers: !service.spec.options().endpoint.short_timers,
                     ..Pool::default()
                 };
                 let frontend = Frontend::Vip { vni, address };

@@ -59,6 +59,9 @@ pub struct OverlayNetwork {
     /// How its packets travel between hosts.
     #[serde(default, skip_serializing_if = "Encryption::is_plain")]
     pub encryption: Encryption,
+    /// Whether its gateway's address stands for the task's node, as under Docker Compose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub gateway_is_host: bool,
 }
 
 /// A host's end of the encrypted tunnel.
@@ -116,6 +119,9 @@ pub struct Pool {
     /// it pass.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub holds: bool,
+    /// Whether its clients keep Linux's TCP timers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub linux_timers: bool,
 }
 
 /// A sleep group as a node sees it.
@@ -249,6 +255,12 @@ pub struct DesiredNetwork {
     /// The sleep groups, by name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub sleep: OrdMap<String, SleepGate>,
+    /// Whether TCP connections inside the cluster have short timers.
+    #[serde(default)]
+    pub short_timers: bool,
+    /// The addresses of the tasks that keep Linux's timers all the same.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub linux_timers: BTreeSet<(Vni, IpAddr)>,
 }
 
 impl DesiredNetwork {
@@ -347,6 +359,8 @@ differences! {
         bans: OrdMap<IpNet, Until>,
         node_addresses: OrdMap<IpAddr, IpAddr>,
         sleep: OrdMap<String, SleepGate>,
+        short_timers: bool,
+        linux_timers: BTreeSet<(Vni, IpAddr)>,
     }
 }
 
@@ -379,5 +393,6 @@ differences! {
         prefer: Option<Locality>,
         canary: Option<Canary>,
         holds: bool,
+        linux_timers: bool,
     }
 }

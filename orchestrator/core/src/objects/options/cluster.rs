@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use orch_common::address::is_public;
 pub use orch_common::labels::cluster::{
-    BYPASS_FIREWALL, CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY,
+    BYPASS_FIREWALL, CRON_ZONE, ENCRYPT_NETWORKS, HOST_LOSS_DELAY, SHORT_TIMERS,
 };
 
 use super::volumes::{MOUNTS, POLICY, Policy};
@@ -48,6 +48,8 @@ pub struct ClusterOptions {
     pub encrypt_networks: bool,
     /// Whether tasks may bypass the nodes' rules for forwarded packets.
     pub bypass_firewall: bool,
+    /// Whether TCP connections inside the cluster have short timers.
+    pub short_timers: bool,
     /// The time zone of scheduled jobs that name none.
     pub cron_zone: Zone,
     /// The policy of services that name none, where that is possible.
@@ -63,6 +65,7 @@ impl Default for ClusterOptions {
             host_loss_delay: Duration::from_millis(2500),
             encrypt_networks: false,
             bypass_firewall: false,
+            short_timers: true,
             cron_zone: Zone::default(),
             volumes: Policy::default(),
             mounts: Policy::default(),
@@ -93,6 +96,7 @@ impl ClusterOptions {
             MOUNTS => self.mounts = Policy::parse_for_mounts(value).map_err(refuse)?,
             ENCRYPT_NETWORKS => self.encrypt_networks = boolean()?,
             BYPASS_FIREWALL => self.bypass_firewall = boolean()?,
+            SHORT_TIMERS => self.short_timers = boolean()?,
             _ => {
                 let label = label.to_owned();
                 return Err(OptionError::UnknownOfSwarm { label });

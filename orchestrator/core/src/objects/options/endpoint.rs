@@ -49,6 +49,8 @@ pub struct EndpointOptions {
     pub primary: Option<PrimaryCheck>,
     /// Whether answers go from a task's host directly to the client (direct server return).
     pub direct_return: bool,
+    /// Whether the tasks' TCP connections, and those to them, may have short timers.
+    pub short_timers: bool,
     /// How long a task that must stop continues for its connections.
     pub drain: Duration,
     /// The value of [`RETIRED`].
@@ -101,6 +103,7 @@ impl Default for EndpointOptions {
             local_ingress: false,
             primary: None,
             direct_return: false,
+            short_timers: true,
             drain: DEFAULT_DRAIN,
             retired: None,
             ports: BTreeMap::new(),
@@ -214,6 +217,7 @@ impl EndpointOptions {
             "primary" => self.primary = Some(PrimaryCheck::parse(value).map_err(refuse)?),
             "local-ingress" => self.local_ingress = boolean()?,
             "dsr" => self.direct_return = boolean()?,
+            "short-timers" => self.short_timers = boolean()?,
             "drain" => self.drain = parse_option_time(value).map_err(refuse)?,
             "retired" => self.retired = Some(parse_option_time(value).map_err(refuse)?),
             key => {

@@ -45,7 +45,7 @@ use parsed::{Errors, Parse};
 /// Labels below this belong to orchd.
 pub(crate) const RESERVED: &str = "orch.";
 const KNOWN: &str = "affinity, balance, dsr, drain, local-ingress, prefer, primary, retired, \
-                     publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
+                     short-timers, publish.PORT/PROTOCOL.address, publish.PORT/PROTOCOL.allow, \
                      publish.PORT/PROTOCOL.default-allow, publish.PORT/PROTOCOL.deny, \
                      publish.PORT/PROTOCOL.rate, publish.PORT/PROTOCOL.take-over, \
                      publish.PORT/PROTOCOL.translate-ipv6";
@@ -80,8 +80,9 @@ pub enum OptionError {
     /// There is no such option of a swarm.
     #[error(
         "label {label} is not known; a swarm's labels under \"orch.\" are: {HOST_LOSS_DELAY}, \
-         {ENCRYPT_NETWORKS}, {CRON_ZONE}, {}, {}",
+         {ENCRYPT_NETWORKS}, {CRON_ZONE}, {}, {}, {}",
         cluster::BYPASS_FIREWALL,
+        cluster::SHORT_TIMERS,
         volumes::POLICY
     )]
     UnknownOfSwarm {

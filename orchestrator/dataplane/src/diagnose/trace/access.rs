@@ -4,10 +4,11 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use orch_core::base::time::Timestamp;
-use orch_core::networking::network::policy::{Finding, Server, Traffic};
+use orch_core::networking::network::policy::{Finding, Server};
 use orch_core::networking::network::{DesiredNetwork, Frontend, Sources, Vni};
 
-use super::{Cluster, Host, Packet, Transport};
+use super::{Cluster, Host, Packet};
+use crate::policy::gateway::leads_to_host;
 use crate::policy::resolved::is_reserved;
 
 /// The steps about the policy for a task's packet, and whether it is allowed.
@@ -32,6 +33,7 @@ pub(super) fn judge(
         .get(&vni)
         .into_iter()
         .flat_map(|it| &it.subnets);
+    let traffic = packet.transport.traffic();
     let server = match desired.identities.get(&(vni, address)) {
         Some(identity) => Server::Inside(vni, identity),
         None if desired.endpoints.contains_key(&(vni, address))
@@ -41,15 +43,15 @@ pub(super) fn judge(
         {
             return unknown(address);
         }
-        None if subnets.any(|subnet| subnet.range.contains(&address)) => return (Vec::new(), true),
+        None if subnets.any(|subnet| subnet.range.contains(&address))
+            && !leads_to_host(desired, vni, address, traffic) =>
+        {
+            return (Vec::new(), true);
+        }
         None => Server::Outside(Some(address), &|_| false),
     };
     let Some(client) = desired.identities.get(&(vni, packet.source)) else {
         return unknown(packet.source);
-    };
-    let traffic = match packet.transport {
-        Transport::Ping => Traffic::Icmp,
-        Transport::Port(protocol, port) => Traffic::Port(protocol, port),
     };
     let is_reserved = is_reserved(desired, &host.addresses, address);
     if let (Some(name), Server::Outside(..)) = (&cluster.resolved, server) {

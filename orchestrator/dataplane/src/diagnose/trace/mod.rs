@@ -14,10 +14,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use orch_core::base::time::Timestamp;
+use orch_core::networking::network::policy::Traffic;
 use orch_core::networking::network::{
     Backend, DesiredNetwork, Family, Frontend, Pool, Protocol, Vni,
 };
-use orch_ebpf_common::{Address, DropReason};
+use orch_ebpf_common::{Address, DropReason, Timers};
 
 use crate::maps::targets::Ejection;
 
@@ -86,6 +87,17 @@ pub struct Host {
     pub attached: Option<BTreeSet<(Vni, IpAddr)>>,
     /// The ports of tasks that it avoids; `None` if they are not known.
     pub ejections: Option<Vec<Ejection>>,
+    /// The timers of its containers' TCP connections; `None` if they are not known.
+    pub timers: Option<Timers>,
+}
+
+impl Transport {
+    fn traffic(self) -> Traffic {
+        match self {
+            Self::Ping => Traffic::Icmp,
+            Self::Port(protocol, port) => Traffic::Port(protocol, port),
+        }
+    }
 }
 
 /// The hosts of a cluster, by their addresses for tunnels, and the names that users know.

@@ -2,6 +2,7 @@
 
 mod gateway;
 mod nat;
+mod timers;
 
 use std::net::IpAddr;
 
@@ -112,6 +113,7 @@ impl<'a> Decision<'a> {
         if !is_allowed {
             return vec![Outcome::Dropped(DropReason::Policy)];
         }
+        self.note_timers(vni);
         self.in_network(vni, self.subnet(vni, destination))
     }
 

@@ -32,6 +32,7 @@ fn cluster() -> Cluster {
                 gateway: ip("10.0.10.1"),
             }],
             internal: false,
+            gateway_is_host: false,
             encryption: Default::default(),
         },
     );
@@ -67,6 +68,7 @@ fn cluster() -> Cluster {
         attached: None,
         private_address: None,
         ejections: None,
+        timers: None,
     };
     Cluster {
         resolved: None,

@@ -193,6 +193,7 @@ fn overlay_network(name: u8, range: u8) -> OverlayNetwork {
             gateway: [10, 0, range, 1].into(),
         }],
         internal: false,
+        gateway_is_host: false,
         encryption: Default::default(),
     }
 }

@@ -167,6 +167,7 @@ fn networks_are_written_with_their_subnets_and_flags() {
             gateway: ip("10.0.10.1"),
         }],
         internal: true,
+        gateway_is_host: false,
         encryption: Default::default(),
     };
     let mut desired = DesiredNetwork::default();

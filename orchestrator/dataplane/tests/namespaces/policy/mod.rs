@@ -5,6 +5,7 @@ mod changing;
 mod conformance;
 mod model;
 mod revoking;
+mod streams;
 
 use std::net::IpAddr;
 

@@ -232,6 +232,7 @@ fn with_network(version: u64, encryption: Encryption) -> Assignment {
         name: format!("back{version}"),
         subnets: Vec::new(),
         internal: false,
+        gateway_is_host: false,
         encryption,
     };
     let mut network = DesiredNetwork::default();

@@ -7,15 +7,13 @@ use std::collections::BTreeSet;
 
 use orch_common::labels::address::RESERVED;
 use orch_common::labels::policy::ONLY;
-use orch_project::labels::NAMESPACE;
+use orch_project::labels::{DECLARED, NAMESPACE};
 
 use crate::objects::net::Family;
 use crate::objects::network::TUNNEL_HEADERS;
 use crate::objects::token::stack_of;
 use crate::objects::{Network, NetworkSpec};
 
-/// Label of a network: the settings that the files stated when it was created, as a JSON list.
-const DECLARED: &str = "orchctl.compose.declared";
 const INTERNAL: &str = "internal: true";
 const AUXILIARY: &str = "aux_addresses: ";
 const IPV6: &str = "enable_ipv6: true";

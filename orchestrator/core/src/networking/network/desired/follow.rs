@@ -68,7 +68,8 @@ impl CommonNetwork {
     pub fn follow(&mut self, before: &State, state: &State) -> Option<NetworkDifference> {
         let is_new = before.cluster().is_none()
             || before.proxy_gateway() != state.proxy_gateway()
-            || before.is_confined() != state.is_confined();
+            || before.is_confined() != state.is_confined()
+            || before.has_short_timers() != state.has_short_timers();
         let next = if is_new || has_other_networks(before, state) {
             let services = state.services().map(|s| Unit::Service(s.id.clone()));
             let units: BTreeSet<Unit> =
@@ -363,6 +364,7 @@ fn take(next: &mut DesiredNetwork, part: &DesiredNetwork, key: &Key) {
                 (&mut next.draining, &part.draining),
                 (&mut next.awaited, &part.awaited),
                 (&mut next.standbys, &part.standbys),
+                (&mut next.linux_timers, &part.linux_timers),
             ] {
                 match from.contains(&at) {
                     true => to.insert(at),

@@ -33,6 +33,7 @@ pub(super) fn pool(
         balance: options.balance,
         canary: canary.filter(|canary| !canary.backends.is_empty()),
         direct_return: options.direct_return,
+        linux_timers: !options.short_timers,
         holds: state.sleep_phase(service).holds() || (has_just_woken && !serving.is_empty()),
         ..Pool::default()
     }

@@ -60,6 +60,7 @@ fn network(phase: SleepPhase, epoch: u64, backends: &[u8]) -> DesiredNetwork {
             gateway: address(1),
         }],
         internal: false,
+        gateway_is_host: false,
         encryption: Encryption::Plain,
     };
     network.networks.insert(VNI, overlay);

@@ -7,6 +7,7 @@ use orch_ebpf_common::DropReason;
 use orch_ebpf_common::dns::CHALLENGE_PORT;
 
 use super::{Answer, Asked, Decision, Outcome, Packet, Transport};
+use crate::policy::gateway::leads_to_host;
 
 impl Decision<'_> {
     /// An address of the network that is neither a service's nor a task's.
@@ -25,6 +26,10 @@ impl Decision<'_> {
             return self.end(step, Outcome::Answered(Answer::HostUnreachable));
         }
         self.say("it is the network's gateway, which every node serves");
+        let traffic = self.packet.transport.traffic();
+        if self.is_from_task() && leads_to_host(&self.host.desired, vni, destination, traffic) {
+            return self.through_gateway();
+        }
         let Transport::Port(_, port) = self.packet.transport else {
             return vec![Outcome::Answered(Answer::Echo)];
         };
@@ -50,6 +55,20 @@ impl Decision<'_> {
             }
         }
         self.refuse("the gateway serves nothing else")
+    }
+
+    /// A task's packet to a gateway that stands for the host.
+    fn through_gateway(&mut self) -> Vec<Outcome> {
+        self.say("in a Compose project, it stands for the task's node");
+        if self.packet.transport == Transport::Port(Protocol::Udp, self.host.tunnel_port) {
+            let step = "it targets the node's tunnel port, which only other nodes may use";
+            return self.drop(step, DropReason::NoTunnel);
+        }
+        let source = self.outside_address(Family::of(self.packet.destination));
+        match self.published() {
+            Some(pool) => self.published_port(pool, source.unwrap_or(self.packet.source), source),
+            None => self.end("nothing is published there", Outcome::Host),
+        }
     }
 
     /// The HTTP proxy's way to a service, whose tasks see the host's address.

@@ -20,6 +20,7 @@ fn known() -> Known {
         name: "sandbox".to_owned(),
         subnets: vec![subnet],
         internal: false,
+        gateway_is_host: false,
         encryption: Default::default(),
     };
     let desired = DesiredNetwork {
@@ -40,6 +41,7 @@ fn known() -> Known {
     let local = Host {
         private_address: None,
         ejections: None,
+        timers: None,
         desired: Arc::new(desired),
         published: BTreeMap::new(),
         addresses: BTreeSet::from([node(1)]),
