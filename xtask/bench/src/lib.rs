@@ -41,6 +41,9 @@ pub enum Subject {
     Datapath,
     /// Load balancing of a virtual IP, compared with HAProxy
     Balance,
+    /// New connections while a node or a task fails, or packets are lost, compared with Docker's
+    /// overlay and HAProxy
+    Requests,
     /// Nanoseconds per packet of the BPF programs
     Programs,
     /// Managers, compared with Docker Swarm's
@@ -204,6 +207,7 @@ fn measure(options: &Options, run: &mut Run) -> Result<Results> {
         Subject::Scheduler => in_process::scheduler(),
         Subject::Growth => growth::run(run, options.services),
         Subject::Balance => traffic::balance::run(run),
+        Subject::Requests => traffic::requests::run(run),
         Subject::Cluster => cluster::run(run),
         Subject::Nodes => nodes::run(run),
         Subject::Starting => starting::run(run),

@@ -12,6 +12,7 @@ pub(crate) mod paths;
 pub(crate) mod plain;
 pub(crate) mod policy;
 pub(crate) mod programs;
+pub(crate) mod requests;
 pub(crate) mod scene;
 pub(crate) mod shares;
 pub(crate) mod wireguard;

@@ -327,21 +327,30 @@ fn create_encrypted_overlay([manager, worker]: [Host; 2]) -> Result<Probe> {
     Ok(probe)
 }
 
-/// Makes a Docker swarm of two engines, with a client on one and a server on the other. `options`
-/// are further words for `docker network create`.
-fn create_overlay([manager, worker]: [Host; 2], options: &str) -> Result<()> {
-    let engine = |host, words: &str| lab::docker(host, Daemon::Engine).words(words).ok();
-    engine(
-        manager,
-        &format!("swarm init --advertise-addr {}", manager.address()),
-    )?;
+/// Makes a Docker swarm of these engines, with the overlay `bench`. `options` are further words for
+/// `docker network create`.
+pub(super) fn create_swarm(hosts: &[Host], options: &str) -> Result<()> {
+    let (&manager, workers) = hosts.split_first().context("a swarm has hosts")?;
+    let address = manager.address();
+    engine(manager, &format!("swarm init --advertise-addr {address}"))?;
     let token = engine(manager, "swarm join-token --quiet worker")?;
-    let join = format!("swarm join --token {} {}", token.trim(), manager.address());
-    engine(worker, &join)?;
-    engine(
-        manager,
-        &format!("network create --driver overlay --attachable {options} {NETWORK}"),
-    )?;
+    for &worker in workers {
+        engine(
+            worker,
+            &format!("swarm join --token {} {address}", token.trim()),
+        )?;
+    }
+    let create = format!("network create --driver overlay --attachable {options} {NETWORK}");
+    engine(manager, &create).map(drop)
+}
+
+fn engine(host: Host, words: &str) -> Result<String> {
+    lab::docker(host, Daemon::Engine).words(words).ok()
+}
+
+/// Makes a Docker swarm of two engines, with a client on one and a server on the other.
+fn create_overlay([manager, worker]: [Host; 2], options: &str) -> Result<()> {
+    create_swarm(&[manager, worker], options)?;
     for (host, name) in [(manager, OVERLAY_CLIENT), (worker, OVERLAY_SERVER)] {
         let run = format!("run --detach --name {name} --network {NETWORK} {SLEEP}");
         engine(host, &run)?;
