@@ -39,7 +39,7 @@ impl<'a> Web<'a> {
         for flags in [
             "--name client --constraint node.hostname==n1 --label orch.policy.to=web",
             "--name web --mode global --label orch.policy.from=client --publish 7000:7000 \
-             --label orch.endpoint.publish.7000/tcp.rate=100/1m",
+             --label orch.endpoint.publish.7000/tcp.rate=100/m",
         ] {
             let create = format!("service create --detach --init --network net {flags} {SLEEP}");
             stage.orchctl(n1, &create)?;
@@ -63,7 +63,7 @@ impl<'a> Web<'a> {
     }
 
     fn trace(&self) -> Result<String> {
-        self.stage.orchctl(self.n1, "net trace client web:7000")
+        self.stage.orchctl(self.n1, "net trace client.1 web:7000")
     }
 
     fn trace_says(&self, words: &str) -> Result<()> {

@@ -263,27 +263,23 @@ impl Known {
         to: &Target,
         mut notes: Vec<String>,
     ) -> Result<Question, ApiError> {
+        let sender_host = self.host(from);
+        let source = sender_host.or_else(|| from.parse().ok());
+        let source = source
+            .ok_or_else(|| not_found(&format!("\"{from}\" is not a task, node or address")))?;
         let destination = self.any_address(&to.name).ok_or_else(|| {
             not_found(&format!(
                 "\"{}\" is not an address or a node: only tasks can resolve service names",
                 to.name
             ))
         })?;
-        let sender_host = self.host(from);
-        let (node, sender, source) = match (sender_host, from.parse::<IpAddr>()) {
-            (Some(node), _) => (node, Sender::Process, node),
-            (None, Ok(source)) => {
-                let Some(node) = self.cluster.host_of(destination) else {
-                    return Err(ApiError::bad_request(format!(
-                        "{source} is outside the cluster and {destination} is not a node: orchd \
-                         does not handle their packets"
-                    )));
-                };
-                (node, Sender::Outside, source)
-            }
-            (None, Err(_)) => {
-                return Err(not_found(&format!(
-                    "\"{from}\" is not a task, node or address"
+        let (node, sender) = match (sender_host, self.cluster.host_of(destination)) {
+            (Some(node), _) => (node, Sender::Process),
+            (None, Some(node)) => (node, Sender::Outside),
+            (None, None) => {
+                return Err(ApiError::bad_request(format!(
+                    "{source} is outside the cluster and {destination} is not a node: orchd does \
+                     not handle their packets"
                 )));
             }
         };

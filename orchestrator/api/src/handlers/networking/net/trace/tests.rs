@@ -105,7 +105,7 @@ fn ends_of_a_trace_are_found_by_name_or_address() {
 #[test]
 fn unknown_ends_of_a_trace_are_named_in_the_error() {
     for (from, to, word) in [
-        ("nobody", "web:80", "web"),
+        ("nobody", "web:80", "nobody"),
         ("nobody", "10.0.10.2", "nobody"),
         ("web.1", "nothing", "nothing"),
         ("198.51.100.5", "203.0.113.1:80", "203.0.113.1"),
