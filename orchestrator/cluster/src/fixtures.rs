@@ -61,6 +61,7 @@ pub fn network() -> Network {
             ipam: Vec::new(),
             mtu: None,
             encrypted: None,
+            declared: None,
         },
         vni: Vni(4097),
         subnets: vec![Subnet {

@@ -70,6 +70,9 @@ fn is_migrated(place: &str, old: &Value, object: &Value) -> bool {
     if old["labels"]["orchctl.compose.stopped-replicas"].is_str() && old["mode"].is_map() {
         return has_replicas_of_label(old, object);
     }
+    if old["orchctl.compose.declared"].is_str() {
+        return has_declared_field(old, object);
+    }
     if place.ends_with(r#"/"record"/"Removed""#) {
         let flags = |all: &Value| all.as_map().map(Vec::len);
         return object["Data"] == old["Mounts"]
@@ -87,6 +90,17 @@ fn is_migrated(place: &str, old: &Value, object: &Value) -> bool {
         return object["takes_over"] == true.into() && object["replaces"]["reason"] == *old;
     }
     place == r#"/"state"/"cluster"/"level""# && object["level"] == 6.into()
+}
+
+/// Whether a network's `spec` has one of its old `labels` as a field, and all others as they were.
+fn has_declared_field(labels: &Value, spec: &Value) -> bool {
+    let mut labels = labels.as_map().unwrap().iter();
+    labels.all(|(key, value)| match key.as_str().unwrap() {
+        "orchctl.compose.declared" => {
+            spec["declared"].to_string().replace("\", \"", "\",\"") == value.as_str().unwrap()
+        }
+        key => spec["labels"][key] == *value,
+    })
 }
 
 /// Whether `object` has a stopped `spec` with the replicas from its label.

@@ -27,8 +27,6 @@ pub const EARLIER_IMAGES: &str = "orchctl.compose.earlier-images";
 pub const OF_IMAGE: [&str; 4] = [IMAGE, IMAGE_ID, IMAGE_CREATED, EARLIER_IMAGES];
 /// Label of a service with `x-orch: {backup: false}`, whose volumes `compose backup` leaves out.
 pub const NO_BACKUP: &str = "orchctl.compose.no-backup";
-/// Label of a network that a project has created: the settings that its files stated, as a JSON list.
-pub const DECLARED: &str = "orchctl.compose.declared";
 /// Label of a volume that stands for a directory of the project: its relative path.
 pub const DIRECTORY: &str = "orch.compose.directory";
 /// Label of such a volume: the fingerprint of the files that it was deployed with.

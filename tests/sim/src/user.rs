@@ -317,6 +317,7 @@ fn create_network(tx: &mut Tx<'_>, dice: &mut Dice) -> Result<(), ControlError> 
         ipam,
         mtu: None,
         encrypted: None,
+        declared: None,
     };
     control::create_network(tx, spec).map(|_| ())
 }

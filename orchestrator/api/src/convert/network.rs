@@ -57,6 +57,7 @@ pub fn decode(input: &Value) -> Result<NetworkSpec, ConvertError> {
             .get(ENCRYPTED_OPTION)
             .cloned()
             .map(EncryptedOption),
+        declared: None,
     };
     if wire.enable_ipv4 == Some(false) {
         return Err(ConvertError::UnsupportedValue {

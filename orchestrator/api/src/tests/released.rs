@@ -77,7 +77,20 @@ fn cluster_and_answers(release: &str) -> (Store, Value) {
     let mut answers: Value = serde_json::from_slice(&golden("answers.json")).unwrap();
     let services = answers["/services"].as_array_mut().unwrap();
     services.iter_mut().for_each(show_stop_as_field);
+    remove_declared_label(&mut answers);
     (backup.state, answers)
+}
+
+/// In 0.6.0, a project kept its own notes about a network in a label.
+fn remove_declared_label(answer: &mut Value) {
+    match answer {
+        Value::Object(fields) => {
+            fields.remove("orchctl.compose.declared");
+            fields.values_mut().for_each(remove_declared_label);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_declared_label),
+        _ => {}
+    }
 }
 
 /// Up to 0.6.0, a stopped service had no replicas, and a label with their number.

@@ -418,5 +418,6 @@ pub(crate) fn network_spec(name: &str, subnet: Option<&str>) -> NetworkSpec {
         ipam: subnet.map(config).into_iter().collect(),
         mtu: None,
         encrypted: None,
+        declared: None,
     }
 }

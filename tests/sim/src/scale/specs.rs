@@ -27,6 +27,7 @@ pub(super) fn network() -> NetworkSpec {
         }],
         mtu: None,
         encrypted: None,
+        declared: None,
     }
 }
 

@@ -265,6 +265,7 @@ impl<'a> Deployer<'a> {
             ipv6: _,
             mtu: _,
             encrypted,
+            declared: _,
         } = spec;
         let stack = self.of(labels)?;
 

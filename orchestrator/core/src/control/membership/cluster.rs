@@ -153,6 +153,7 @@ fn ingress_spec() -> NetworkSpec {
         ipam: Vec::new(),
         mtu: None,
         encrypted: None,
+        declared: None,
     }
 }
 

@@ -24,7 +24,6 @@ pub(crate) use families::translates_ipv6;
 pub use follow::CommonNetwork;
 use hosts::is_down;
 pub use links::names_key;
-use orch_project::labels::DECLARED;
 pub use policies::of_service as identity_of;
 use pools::{pool, siblings};
 
@@ -166,7 +165,7 @@ fn add_network(out: &mut DesiredNetwork, network: &Network) {
         subnets: network.subnets.clone(),
         internal: network.spec.internal,
         encryption: network.encryption(),
-        gateway_is_host: network.spec.labels.contains_key(DECLARED),
+        gateway_is_host: network.spec.declared.is_some(),
     };
     out.networks.insert(network.vni, overlay);
 }

@@ -112,6 +112,10 @@ pub struct NetworkSpec {
     /// The option `encrypted`. A new network without it gets the swarm's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<EncryptedOption>,
+    /// If a Compose project has created it, the settings that its files stated. Only the leader
+    /// sets this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<BTreeSet<String>>,
 }
 
 impl NetworkSpec {

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod fields;
+mod networks;
 mod stacks;
 mod stopped;
 mod tasks;
@@ -111,6 +112,12 @@ const STEPS: &[Step] = &[
         kind: "File",
         table: "files",
         apply: stacks::give_mounts_to_stack,
+    },
+    Step {
+        before: Level(7),
+        kind: "Network",
+        table: "networks",
+        apply: networks::store_declared,
     },
 ];
 

@@ -11,7 +11,7 @@ use crate::objects::token::{Rights, Role};
 use crate::objects::{Cause, Level, Meta, Reason, Task, Token};
 use crate::store::{Change, Object, State, decode_entry, decode_state, header};
 use crate::tasks::task_state::TaskState;
-use crate::testing::fixture::{Bench, service_spec};
+use crate::testing::fixture::{Bench, network_spec, service_spec};
 
 fn value_of(content: &impl serde::Serialize) -> Value {
     let bytes = codec::append(Vec::new(), content).unwrap();
@@ -183,4 +183,16 @@ fn old_deployer_without_stacks_names_all_and_no_token_changes_its_scope() {
         assert_eq!(token.rights.stacks.first().map(String::as_str), after);
         assert_eq!(token.rights.scope(), rights.scope());
     }
+}
+
+#[test]
+fn label_with_a_networks_declared_settings_becomes_its_field() {
+    let (mut bench, mut spec) = (Bench::with_nodes(1), network_spec("lan", None));
+    let label = "orchctl.compose.declared".to_owned();
+    spec.labels.insert(label, r#"["internal: true"]"#.into());
+    let id = bench.write(|tx| crate::control::create_network(tx, spec));
+    let state = decode_state(&stored(6, &value_of(&bench.state))).unwrap();
+    let spec = &state.network(&id.unwrap()).unwrap().spec;
+    assert_eq!(spec.declared, Some(["internal: true".to_owned()].into()));
+    assert!(spec.labels.is_empty());
 }

@@ -7,7 +7,7 @@ use orch_project::request::Verb;
 use super::outcome::Provider;
 use super::replacement;
 use super::request::PlannedNetwork;
-use super::settings::{Changes, declared, with_declared};
+use super::settings::{Changes, with_declared};
 use crate::control::networking::network::encrypts_by_default;
 use crate::control::{Command, ControlError, only_warnings, untested_hosts};
 use crate::objects::net::{is_any, overlap};
@@ -160,7 +160,7 @@ fn change(provider: &mut Provider<'_, '_>, existing: &Network, wanted: &NetworkS
         ));
     }
     if let Some(difference) = changes.describe() {
-        let users = match declared(&existing.spec) {
+        let users = match existing.spec.declared {
             Some(_) => replacement::users(provider, existing),
             None => Err(format!(
                 "the project has not created it: give it \"name: {name}-2\" and a free subnet, or \

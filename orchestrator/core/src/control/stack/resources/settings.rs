@@ -1,13 +1,14 @@
 //! Compares a network in a project's files with the cluster's network of that name.
 //!
 //! A network must have every setting that the files state. It may have more, which the cluster or
-//! an operator has chosen. [`DECLARED`] tells those from settings that were removed from the files.
+//! an operator has chosen. [`NetworkSpec::declared`] tells those from settings that were removed
+//! from the files.
 
 use std::collections::BTreeSet;
 
 use orch_common::labels::address::RESERVED;
 use orch_common::labels::policy::ONLY;
-use orch_project::labels::{DECLARED, NAMESPACE};
+use orch_project::labels::NAMESPACE;
 
 use crate::objects::net::Family;
 use crate::objects::network::TUNNEL_HEADERS;
@@ -42,7 +43,7 @@ impl Changes {
             ..Self::default()
         };
         // orchd 0.5.0 has dropped auxiliary addresses, and such a network must stay usable.
-        let earlier = declared(&existing.spec);
+        let earlier = existing.spec.declared.clone();
         changes.added.retain(|line| {
             !line.starts_with(AUXILIARY) || earlier.as_ref().is_some_and(|all| !all.contains(line))
         });
@@ -87,17 +88,9 @@ impl Changes {
     }
 }
 
-/// `None` for a network of an operator, of `stack deploy` or of orchctl 0.5.0.
-pub(super) fn declared(network: &NetworkSpec) -> Option<Settings> {
-    serde_json::from_str(network.labels.get(DECLARED)?).ok()
-}
-
-/// Adds the label [`DECLARED`].
+/// Records what the files state.
 pub(super) fn with_declared(mut network: NetworkSpec) -> NetworkSpec {
-    let stated = serde_json::Value::from_iter(settings(&network));
-    network
-        .labels
-        .insert(DECLARED.to_owned(), stated.to_string());
+    network.declared = Some(settings(&network));
     network
 }
 
@@ -140,7 +133,7 @@ fn settings(network: &NetworkSpec) -> Settings {
         all.extend(auxiliary.map(|address| format!("{AUXILIARY}{address}")));
     }
     for (key, value) in &network.labels {
-        let is_internal = [NAMESPACE, DECLARED, RESERVED].contains(&key.as_str());
+        let is_internal = [NAMESPACE, RESERVED].contains(&key.as_str());
         let is_unset = key == ONLY && value.is_empty();
         if !is_internal && !is_unset {
             all.insert(label(key, value));
@@ -199,8 +192,11 @@ mod tests {
         let mut spec = network_spec("lan", Some("10.99.0.0/24"));
         spec.mtu = Some(1250);
         assert_eq!(
-            with_declared(spec).labels[DECLARED],
-            r#"["com.docker.network.driver.mtu: 1300","subnet: 10.99.0.0/24"]"#
+            Vec::from_iter(with_declared(spec).declared.unwrap()),
+            [
+                "com.docker.network.driver.mtu: 1300",
+                "subnet: 10.99.0.0/24"
+            ]
         );
     }
 
