@@ -133,7 +133,7 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
 }
 
 #[test]
-fn old_tasks_see_nothing_of_a_one_off_or_of_another_services_version() -> Result<()> {
+fn old_tasks_see_nothing_of_a_one_off_and_get_no_file_of_another_version() -> Result<()> {
     in_lab(Options::swarm(1), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "edits")?;
@@ -155,14 +155,18 @@ fn old_tasks_see_nothing_of_a_one_off_or_of_another_services_version() -> Result
             until inside worker /work 'touch lib/probe && rm lib/probe'; do sleep 0.2; done
             show "after run" worker /work; inside worker /work 'cat other other.conflict-*' | xargs
             orchctl compose up -d app; show old worker /work; show new app /config
+            inside app /config 'echo generated >top; cat top; rm top'
             rm config/lib/keep; orchctl compose up -d app; show older worker /work
             inside app /config 'cat lib/data/photo'
             orchctl compose up -d
-            until inside app /config '! test -L top'; do sleep 0.2; done
             show last worker /work"#;
         let said = stage.typed(host, &project, script)?;
-        for moment in ["first", "during run", "after run", "old", "older"] {
+        for moment in ["first", "during run", "after run"] {
             contains(&said, &[&format!("{moment}: 1 1 1 1 data gone keep runs.")])?;
+        }
+        // The deployed version has dropped `top`, and must be able to use that name.
+        for moment in ["old", "older"] {
+            contains(&said, &[&format!("{moment}: 1 1 data gone keep runs.")])?;
         }
         contains(
             &said,
@@ -171,7 +175,7 @@ fn old_tasks_see_nothing_of_a_one_off_or_of_another_services_version() -> Result
                 "last: 2 2 2 2 data known.",
             ],
         )?;
-        contains(&said, &["1 2 formatted", "upload"])
+        contains(&said, &["1 2 formatted", "upload", "generated"])
     })
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{Project, blob, checkout};
-use crate::manifest::Role;
+use crate::manifest::{Manifest, Role};
 use crate::pack::Tree;
 use crate::unpack::{ABSENT, Changes, Company, Update, Wanted};
 
@@ -19,16 +19,28 @@ const FILES: [(&str, &str); 5] = [
 
 impl Project {
     fn ship_beside(&self, company: &Company) -> Changes {
+        self.install(&self.archive(), company)
+    }
+
+    fn archive(&self) -> Vec<u8> {
+        self.archive_as(Role::Tracked)
+    }
+
+    fn archive_as(&self, role: Role) -> Vec<u8> {
         let (tree, mut bytes) = (Tree::scan(&self.local, &[]).unwrap(), Vec::new());
-        let manifest = tree.manifest(checkout(&self.local), |_| Role::Tracked);
+        let manifest = tree.manifest(checkout(&self.local), |_| role);
         let tree = tree.with_manifest(manifest.unwrap(), None);
         tree.write(&mut bytes).unwrap();
+        bytes
+    }
+
+    fn install(&self, bytes: &[u8], company: &Company) -> Changes {
         let wanted = Wanted {
-            archive: blob(&bytes).digest,
+            archive: blob(bytes).digest,
             update: Update::UnlessWritten,
             sync: 0,
         };
-        let (archive, mut made) = (|| Ok(&bytes[..]), Changes::default());
+        let (archive, mut made) = (|| Ok(bytes), Changes::default());
         let updated = self
             .volume
             .update_beside(&wanted, archive, company, |changes, install| {
@@ -55,12 +67,19 @@ fn old_tasks() -> Company {
     }
 }
 
+fn one_off() -> Company {
+    Company {
+        is_one_off: true,
+        ..old_tasks()
+    }
+}
+
 fn paths(names: &[&str]) -> BTreeSet<PathBuf> {
     names.iter().map(PathBuf::from).collect()
 }
 
 #[test]
-fn dropped_files_leave_only_what_old_tasks_need_for_their_mounts() {
+fn files_that_a_one_off_drops_leave_only_what_old_tasks_need_for_their_mounts() {
     let project = Project::with(&FILES);
     project.ship_beside(&Company::default());
     fs::write(project.volume.0.join("uploads/photo"), "of a task").unwrap();
@@ -71,14 +90,14 @@ fn dropped_files_leave_only_what_old_tasks_need_for_their_mounts() {
         fs::remove_dir_all(project.local.join(name)).unwrap();
     }
     fs::write(project.local.join("added"), "2").unwrap();
-    let changes = project.ship_beside(&old_tasks());
+    let changes = project.ship_beside(&one_off());
     assert_eq!(changes.directories, paths(&["gone", "lib", "lib/old"]));
     let files = BTreeSet::from_iter(changes.files);
     assert_eq!(files, paths(&["added", "top", "uploads/sample"]));
     assert!(project.is_placeholder("top") && project.is_placeholder("uploads/sample"));
     assert!(project.has("gone") && !project.has("gone/c") && !project.has("lib/old"));
 
-    let again = project.ship_beside(&old_tasks());
+    let again = project.ship_beside(&one_off());
     assert!(again.files.is_empty(), "their mounts stay: {again:?}");
     project.ship_beside(&Company::default());
     assert!(!project.has("top") && !project.has("uploads/sample") && !project.has("gone"));
@@ -90,7 +109,7 @@ fn placeholder_is_no_write_and_gives_way_when_its_file_returns() {
     let project = Project::with(&FILES);
     project.ship_beside(&Company::default());
     fs::remove_file(project.local.join("top")).unwrap();
-    project.ship_beside(&old_tasks());
+    project.ship_beside(&one_off());
     assert!(project.volume.has_only_own_files());
     fs::write(project.local.join("top"), "1").unwrap();
     project.ship_beside(&old_tasks());
@@ -105,7 +124,7 @@ fn directory_that_becomes_a_file_gets_no_placeholders() {
     fs::write(project.local.join("gone"), "a file").unwrap();
     let company = Company {
         old_roots: paths(&["", "gone"]),
-        is_one_off: false,
+        is_one_off: true,
     };
     project.ship_beside(&company);
     assert_eq!(project.read("gone").unwrap(), "a file");
@@ -118,10 +137,7 @@ fn what_a_one_off_writes_to_its_own_files_is_set_aside_under_the_reported_names(
     for name in ["top", "added"] {
         fs::write(project.local.join(name), "edited").unwrap();
     }
-    project.ship_beside(&Company {
-        is_one_off: true,
-        ..old_tasks()
-    });
+    project.ship_beside(&one_off());
     for name in ["top", "added", "lib/a"] {
         fs::write(project.volume.0.join(name), "formatted").unwrap();
     }
@@ -152,4 +168,99 @@ fn what_a_one_off_has_written_stays_if_its_version_is_deployed_next() {
     fs::write(project.local.join("lib/a"), "2").unwrap();
     project.ship_beside(&Company::default());
     assert_eq!(project.read("top").unwrap(), "migrated");
+}
+
+#[test]
+fn deployed_tasks_find_no_placeholder_also_after_a_one_off_of_their_version() {
+    for earlier in [None, Some(one_off())] {
+        let project = Project::with(&FILES);
+        project.ship_beside(&Company::default());
+        fs::write(project.volume.0.join("uploads/photo"), "of a task").unwrap();
+        for name in ["top", "uploads/sample"] {
+            fs::remove_file(project.local.join(name)).unwrap();
+        }
+        for company in earlier.into_iter().chain([old_tasks()]) {
+            project.ship_beside(&company);
+        }
+        assert!(!project.has("top") && !project.has("uploads/sample"));
+    }
+}
+
+#[test]
+fn directory_stays_writable_if_tasks_have_written_there_or_it_has_no_code() {
+    let names = ["code", "media", "empty"];
+    let project = Project::with(&[("code/a", "1"), ("media/a", "1"), ("empty/.gitkeep", "")]);
+    project.ship_beside(&Company::default());
+    for name in ["code/__pycache__", "media/user"] {
+        fs::create_dir(project.volume.0.join(name)).unwrap();
+    }
+    for name in names {
+        fs::write(project.local.join(name).join("added"), "2").unwrap();
+    }
+    let changes = project.ship_beside(&old_tasks());
+    assert_eq!(changes.directories, paths(&["code"]));
+}
+
+#[test]
+fn file_of_a_task_that_was_committed_stays_when_an_earlier_version_returns() {
+    for is_one_off in [false, true] {
+        let project = Project::with(&FILES);
+        project.ship_beside(&Company::default());
+        let commit = || {
+            for name in ["uploads/photo", "top"] {
+                fs::write(project.local.join(name), "of a task").unwrap();
+            }
+            project.ship_beside(&Company {
+                is_one_off,
+                ..Company::default()
+            });
+        };
+        for name in ["uploads/photo", "top"] {
+            fs::write(project.volume.0.join(name), "of a task").unwrap();
+        }
+        let first = project.archive();
+        commit();
+        project.install(&first, &Company::default());
+        for name in ["uploads/photo", "top"] {
+            assert_eq!(project.read(name).unwrap(), "of a task", "{name}");
+        }
+
+        commit();
+        fs::remove_file(project.local.join("uploads/photo")).unwrap();
+        project.ship_beside(&Company::default());
+        assert!(!project.has("uploads/photo"), "a commit has dropped it");
+    }
+}
+
+#[test]
+fn fetched_file_of_a_task_stays_when_its_copy_outside_of_git_is_deleted() {
+    let project = Project::with(&FILES);
+    let role = Role::Untracked(checkout(&project.local).id);
+    let ship = || project.install(&project.archive_as(role), &Company::default());
+    ship();
+    for directory in [&project.volume.0, &project.local] {
+        fs::write(directory.join("db"), "of a task").unwrap();
+    }
+    ship();
+    for name in ["db", "top"] {
+        fs::remove_file(project.local.join(name)).unwrap();
+    }
+    ship();
+    assert!(project.has("db") && !project.has("top"));
+}
+
+#[test]
+fn local_journal_is_neither_offered_nor_sent_beside_a_tasks_database() {
+    let project = Project::with(&FILES);
+    project.ship_beside(&Company::default());
+    fs::write(project.volume.0.join("db"), "of a task").unwrap();
+    fs::write(project.local.join("db-wal"), "local").unwrap();
+    let compare = |role| {
+        let manifest = Manifest::read(&project.archive_as(role)[..]).unwrap();
+        project.volume.compare(&manifest).unwrap()
+    };
+    assert!(compare(Role::Seed(1)).unsent.is_empty());
+    assert_eq!(Vec::from_iter(compare(Role::Tracked).conflicts), ["db-wal"]);
+    project.ship_beside(&Company::default());
+    assert!(!project.has("db-wal"));
 }

@@ -30,7 +30,7 @@ pub struct Company {
 pub struct Changes {
     /// The shipped files and links that are added, replaced, or dropped for a link to [`ABSENT`].
     pub files: Vec<PathBuf>,
-    /// The directories that gain or lose an entry, and that have no file of a task. A mount's root
+    /// The directories that gain or lose an entry, and that have only shipped ones. A mount's root
     /// is never among them, because processes work in it and create their files there.
     pub directories: BTreeSet<PathBuf>,
 }
@@ -50,7 +50,10 @@ pub(super) fn absent() -> io::Result<Content> {
     digest_of(&mut ABSENT.as_bytes()).map(Content::Link)
 }
 
-/// Takes the deletions out of `steps` that no copy of a directory can hide.
+/// Takes the deletions out of `steps` whose paths old tasks need for their mounts.
+///
+/// Only a one-off gets placeholders. A deployed program would fail on one at every attempt, if it
+/// reads the whole directory or creates a file of that name.
 pub(super) fn spare(
     volume: &Path,
     record: &Record,
@@ -65,7 +68,7 @@ pub(super) fn spare(
     directories.retain(|path| {
         path.file_name().is_some()
             && !company.old_roots.contains(path)
-            && has_only_shipped_files(volume, path, record)
+            && is_only_code(volume, path, record)
     });
     let changed = steps.iter().filter(|(_, step)| changes_file(step));
     let mut files = Vec::from_iter(changed.map(|(key, _)| path_of(key)));
@@ -74,7 +77,11 @@ pub(super) fn spare(
         let is_directory = step.disk == Disk::Directory;
         let is_hidden = directories.contains(&parent(key))
             && (!is_directory || directories.contains(&path_of(key)));
-        if is_hidden || parents(key).any(|key| steps.get(key).is_some_and(becomes_file)) {
+        let is_needed = company.is_one_off || (is_directory && directories.contains(&path_of(key)));
+        if is_hidden
+            || !is_needed
+            || parents(key).any(|key| steps.get(key).is_some_and(becomes_file))
+        {
             continue;
         }
         kept.push(key.clone());
@@ -127,16 +134,27 @@ fn changes_file(step: &Step) -> bool {
     becomes_file(step) && new.is_shipped() && is_untouched && !is_same
 }
 
-/// Whether each file directly in a directory is a shipped one that no task has changed.
-fn has_only_shipped_files(volume: &Path, directory: &Path, record: &Record) -> bool {
+/// Whether a directory has shipped files, and no sign that tasks write there. Hidden files, such as
+/// `.gitkeep` and `.DS_Store`, say nothing unless a task has written them. Python writes its cache
+/// beside all code, and does without it.
+fn is_only_code(volume: &Path, directory: &Path, record: &Record) -> bool {
     let listing = match fs::read_dir(volume.join(directory)) {
         Ok(listing) => listing,
         Err(error) => return super::swap::is_displaced(&error),
     };
-    listing.flatten().all(|entry| {
+    let mut has_code = false;
+    for entry in listing
+        .flatten()
+        .filter(|it| it.file_name() != "__pycache__")
+    {
         let path = directory.join(entry.file_name());
         let is_shipped = matches!(record.base(&key(&path)), Base::Listed(it) if it.is_shipped());
-        let found = entry.metadata();
-        found.is_ok_and(|found| found.is_dir() || (is_shipped && record.has(&path, &found)))
-    })
+        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+        let is_intact = |found: fs::Metadata| found.is_dir() || record.has(&path, &found);
+        if !(is_shipped || is_hidden) || !entry.metadata().is_ok_and(is_intact) {
+            return false;
+        }
+        has_code |= !is_hidden;
+    }
+    has_code
 }

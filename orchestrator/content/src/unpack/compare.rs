@@ -156,6 +156,7 @@ pub(super) fn compare(volume: &Path, record: &Record, manifest: &Manifest) -> io
         steps.insert(key.clone(), step);
     }
     spare_files_in_use(&root, &mut steps)?;
+    withhold_journals(&root, &mut steps)?;
     spare_filled_directories(volume, &mut steps);
     Ok(steps)
 }
@@ -270,6 +271,33 @@ fn spare_files_in_use(root: &OwnedFd, steps: &mut Steps) -> io::Result<()> {
                 decide(step.base, step.disk, step.new)
             };
         }
+    }
+    Ok(())
+}
+
+/// A journal never arrives beside a task's database, which would take the other database's pages.
+fn withhold_journals(root: &OwnedFd, steps: &mut Steps) -> io::Result<()> {
+    let mut withheld = Vec::new();
+    for key in steps.keys() {
+        let Some(database) = JOURNALS.iter().find_map(|suffix| key.strip_suffix(suffix)) else {
+            continue;
+        };
+        let is_of_task = steps
+            .get(database)
+            .is_none_or(|it| it.disk == Disk::Changed);
+        if is_of_task
+            && !(database.is_empty() || database.ends_with('/'))
+            && find(root, &path_of(database))?.is_some_and(|found| found.is_file())
+        {
+            withheld.push(key.clone());
+        }
+    }
+    for (_, step) in steps.iter_mut().filter(|(key, _)| withheld.contains(key)) {
+        step.action = match step.action {
+            Action::Write => Action::Conflict,
+            Action::Skip => Action::Keep,
+            other => other,
+        };
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 //! Root writes here while containers may replace any directory with a symbolic link. Every path is
 //! therefore resolved by `openat2(2)`, which follows none.
 
+mod adopted;
 mod company;
 pub(crate) mod compare;
 mod details;
@@ -24,6 +25,7 @@ use orch_units::Digest;
 use rustix::fs::{self as sys, Mode, OFlags};
 use rustix::io::Errno;
 
+use adopted::Adopted;
 pub use company::{ABSENT, Changes, Company};
 use compare::{Action, Disk, New, Steps, compare};
 use details::{Details, entries};
@@ -210,6 +212,7 @@ impl Directory {
         if is_blind && !is_forced && record.is_complete && !record.matches(&self.0) {
             return Ok(());
         }
+        adopted::return_to_tasks(&mut record, wanted.archive, &manifest);
         let staged = archive().and_then(|archive| swap.stage(BufReader::new(archive)));
         // After staging, which takes time in which a task may write.
         let compared = staged.and_then(|files| Ok((files, compare(&self.0, &record, &manifest)?)));
@@ -226,6 +229,7 @@ impl Directory {
         let details = swap.keep_access(&record)?;
         swap.retain(&staged)?;
         staged.extend(swap.stage_placeholders(&spared.placeholders)?);
+        adopted::note(&mut record, &steps);
         (record.archive, record.staged) = (Digest::LOWEST, staged);
         record.is_complete &= is_sync;
         let obsolete = prepare(&mut record, &steps);
@@ -287,6 +291,7 @@ impl Directory {
             details: None,
             has_spared: false,
             provisional: Provisional::default(),
+            adopted: Adopted::default(),
             file_syncs: BTreeSet::new(),
         })
     }

@@ -9,6 +9,7 @@ use std::path::Path;
 use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::adopted::Adopted;
 use super::company::absent;
 use super::compare::{Base, find};
 use super::details::{Details, has_attributes};
@@ -49,6 +50,8 @@ pub(super) struct Record {
     pub has_spared: bool,
     #[serde(default)]
     pub provisional: Provisional,
+    #[serde(default)]
+    pub adopted: Adopted,
     /// The IDs of the syncs of single files that it has had.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub file_syncs: BTreeSet<u64>,

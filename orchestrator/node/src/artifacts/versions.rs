@@ -177,7 +177,10 @@ impl Artifacts {
         let asked = directory.clone();
         let present = self.on_disk(move |_| asked.archive()).await?;
         let kept = live.iter().find(|mount| mount.files.archive == present);
-        if let Some(version) = kept.or(live.first()).map(|mount| wanted(mount.files)) {
+        // A one-off's placeholders stay while other versions run beside it.
+        let is_settled = kept.is_some() && archives(&live).len() > 1;
+        let next = kept.or(live.first()).filter(|_| !is_settled);
+        if let Some(version) = next.map(|mount| wanted(mount.files)) {
             let asked = directory.clone();
             if self.on_disk(move |_| asked.is_outdated(&version)).await? {
                 self.fetch_archive(&version, &|_| {}).await?;
