@@ -109,7 +109,7 @@ pub async fn announce(client: &Client, before: &StoredProject) -> Result<()> {
     }
     if branch.egress == Egress::Closed {
         output::diagnostic(&format!(
-            "{} has the data of {}, so it cannot connect to anything outside of its project. To \
+            "{} is a branch of {}, so it cannot connect to anything outside of its project. To \
              allow that, add \"--egress open\"",
             before.name, branch.source.stack
         ));
