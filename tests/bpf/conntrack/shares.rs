@@ -183,15 +183,61 @@ fn without_a_daemon_ended_connections_make_room_and_idle_ones_stay() {
 }
 
 #[test]
-fn without_a_daemon_live_flows_fill_the_table_and_evict_nothing() {
+fn without_a_daemon_a_burst_of_datagrams_gives_way_to_new_connections_and_evicts_none() {
+    let mut world = world();
+    let burst = |world: &mut World, first: u16| {
+        for port in first..first + 2 * u16::try_from(ENTRIES).unwrap() {
+            assert_eq!(converse(world, CLIENT, port), REDIRECT);
+        }
+    };
+    assert!((100..150).all(|port| establish(&mut world, port)));
+    burst(&mut world, 1024);
+    assert!((150..180).all(|port| establish(&mut world, port)));
+    burst(&mut world, 30_000);
+    assert!((100..180).all(|port| is_established(&world, port)));
+}
+
+#[test]
+fn full_table_of_new_connections_never_evicts_the_newest() {
+    let mut world = world();
+    for port in 1024..1024 + 8 * u16::try_from(ENTRIES).unwrap() {
+        // The kernel evicts in batches. An odd number of entries lets one end within a pair.
+        if port % 1000 == 0 {
+            let single = key(VNI, 17, (LIGHT, port), (VIP, 9));
+            world.set("OPENING", single, Flow::default());
+        }
+        let client = (CLIENT, port);
+        world.run("task_ingress", &syn(FROM_CLIENT, client, (VIP, 80)));
+        let (_, answer) = world.run("task_ingress", &syn_ack(FROM_CLIENT, (LOCAL, 80), client));
+        assert_eq!(answer[26..30], VIP.octets(), "port {port}");
+        world.run(
+            "task_ingress",
+            &segment(FROM_CLIENT, client, (VIP, 80), b"?"),
+        );
+    }
+}
+
+#[test]
+fn repeated_syn_restores_the_evicted_flow_of_its_answer() {
+    let (mut world, client) = (world(), (CLIENT, 40_000));
+    let forward = key(VNI, 6, client, (VIP, 80));
+    world.run("task_ingress", &syn(FROM_CLIENT, client, (VIP, 80)));
+    let flow = world.flow(&forward).unwrap();
+    world.forget_conversations();
+    world.set("OPENING", forward, flow);
+    world.run("task_ingress", &syn(FROM_CLIENT, client, (VIP, 80)));
+    let (_, answer) = world.run("task_ingress", &syn_ack(FROM_CLIENT, (LOCAL, 80), client));
+    assert_eq!(answer[26..30], VIP.octets());
+}
+
+#[test]
+fn daemon_that_finds_the_table_full_of_datagrams_lets_others_connect_at_once() {
     let mut world = world();
     assert!((100..150).all(|port| establish(&mut world, port)));
-    for port in 1024..1024 + 2 * u16::try_from(ENTRIES).unwrap() {
-        assert_eq!(converse(&mut world, CLIENT, port), REDIRECT);
+    for port in 1024..1024 + u16::try_from(ENTRIES).unwrap() {
+        converse(&mut world, CLIENT, port);
     }
-    assert!((100..150).all(|port| is_established(&world, port)));
-    connect(&mut world, LIGHT);
-    assert!(goes_on(&mut world, LIGHT), "from the table of new ones");
-    world.age("FLOWS", Flow::OTHER_IDLE_SECONDS + 1);
-    assert!(goes_on(&mut world, LIGHT) && is_established(&world, 40_000));
+    FlowShares::open(world.pins(), 1).unwrap().keep().unwrap();
+    assert!((150..170).all(|port| establish(&mut world, port)));
+    assert!((100..170).all(|port| is_established(&world, port)));
 }

@@ -176,9 +176,13 @@ fn write_forward(packet: &Packet, scratch: &mut Scratch) -> Result<(), DropReaso
         scratch.reply.phase = Phase::Closed as u8;
         write_reply(scratch, BPF_ANY);
     }
+    // A full table first evicts the entries that were never looked up, however new they are
+    // (`kernel/bpf/bpf_lru_list.c`). In a busy one, these two may be the only such entries.
+    _ = OPENING.get_ptr(&scratch.reply_key);
     OPENING
         .insert(&scratch.key, &scratch.forward, any)
         .map_err(full)?;
+    _ = OPENING.get_ptr(&scratch.key);
     // An earlier conversation may have left a flow with the same key in the table `FLOWS`. It is
     // removed, because look-ups search that table first and would find the old flow. A guess found
     // none there, and must not remove the flow that another CPU has just learned.

@@ -9,8 +9,9 @@ use aya_ebpf::bindings::{BPF_ANY, BPF_EXIST};
 use aya_ebpf::helpers::generated::bpf_map_pop_elem;
 use aya_ebpf::macros::map;
 use aya_ebpf::maps::Queue;
-use orch_ebpf_common::FlowKey;
 use orch_ebpf_common::flow::FLOW_ENTRIES;
+use orch_ebpf_common::headers::{SCTP, TCP};
+use orch_ebpf_common::{Flow, FlowKey, Phase};
 
 use crate::conntrack::flow::write_other_key;
 use crate::conntrack::share;
@@ -44,7 +45,8 @@ pub extern "C" fn add_conversation() -> bool {
     if !share::may_keep() {
         return false;
     }
-    if !insert(scratch) && !((0..CANDIDATES).any(|_| remove_expired()) && insert(scratch)) {
+    let is_stream = matches!(scratch.key.protocol, TCP | SCTP);
+    if !insert(scratch) && !((0..CANDIDATES).any(|_| make_room(is_stream)) && insert(scratch)) {
         return false;
     }
     share::take_room();
@@ -68,10 +70,11 @@ fn insert(scratch: &Scratch) -> bool {
     is_added
 }
 
-/// Removes the next conversation of the queue if it is over, and returns whether it did.
+/// Removes the next conversation of the queue if it is over, and returns whether it did. A stream
+/// does not survive the loss of its flow, so it also takes the room of one that does.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn remove_expired() -> bool {
+extern "C" fn make_room(is_for_stream: bool) -> bool {
     let Ok(scratch) = scratch() else {
         return false;
     };
@@ -87,7 +90,11 @@ extern "C" fn remove_expired() -> bool {
     };
     entry.copy_without_counters(flow);
     let now = now();
-    if !flow.is_disposable(key, now) {
+    let yields = |flow: &Flow, key: &FlowKey| {
+        let is_stream = matches!(key.protocol, TCP | SCTP) && flow.phase != Phase::Closed as u8;
+        flow.is_disposable(key, now) || (is_for_stream && !is_stream)
+    };
+    if !yields(flow, key) {
         // Otherwise, a new connection has its port by now.
         if flow.expires_soon(key.protocol) {
             expect_end(key);
@@ -98,7 +105,7 @@ extern "C" fn remove_expired() -> bool {
     _ = FLOWS.remove(&*key);
     if let Some(entry) = Shared::of_table(&FLOWS, &*other) {
         entry.copy_without_counters(flow);
-        if flow.is_disposable(other, now) {
+        if yields(flow, other) {
             _ = FLOWS.remove(&*other);
         }
     }

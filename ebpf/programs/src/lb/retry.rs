@@ -56,7 +56,8 @@ pub fn gives_up(scratch: &mut Scratch) -> bool {
     set_other_key(scratch);
     let key = &scratch.reply_key;
     let Some(reply) = Shared::of_table(&OPENING, key) else {
-        return false;
+        // It was evicted, so the task's answer would not reach the client.
+        return true;
     };
     let (phase, flags) = (field!(reply.phase).get(), field!(reply.flags).get());
     let attempts = match field!(reply.delivery).get() {

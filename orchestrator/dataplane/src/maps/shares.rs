@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use aya::maps::{Array, HashMap, Map, MapData, PerCpuArray};
+use orch_ebpf_common::headers::{SCTP, TCP};
 use orch_ebpf_common::share::{PLACES, counts_for_service};
 use orch_ebpf_common::{Be16, Flow, FlowKey, Origin, ServiceCounters, Sharing};
 
@@ -120,7 +121,8 @@ impl FlowShares {
         let known = self.last.as_ref().and_then(|last| {
             let added = opened.saturating_sub(last.opened);
             let is_due = now.saturating_sub(last.second) >= COUNT_SECONDS
-                || added * COUNT_PART >= self.room.into();
+                || added * COUNT_PART >= self.room.into()
+                || last.free <= self.room / RESERVE_PART;
             let added = u32::try_from(added).unwrap_or(u32::MAX);
             (!is_due).then(|| last.free.saturating_sub(added))
         });
@@ -164,9 +166,27 @@ impl FlowShares {
                 }
             }
         }
+        self.restore_reserve(&mut census);
         let free = self.room.saturating_sub(census.entries / 2);
         self.name(census.with_many(free, self.room))?;
         Ok(free)
+    }
+
+    /// If the reserve is nearly used up, as after a burst without a daemon, takes it back from the
+    /// flows of datagrams. Those with the fewest packets go first.
+    fn restore_reserve(&mut self, census: &mut Census) {
+        let reserve = self.room / RESERVE_PART;
+        if self.room.saturating_sub(census.entries / 2) > reserve / RESERVE_PART {
+            return;
+        }
+        census.datagrams.sort_by_key(|flow| flow.packets);
+        let keys = census.datagrams.iter().map(|flow| &flow.key);
+        let keys = keys.filter(|key| !census.branched.contains(key));
+        for key in keys.take(2 * reserve as usize) {
+            if self.flows.remove(key).is_ok() {
+                census.entries -= 1;
+            }
+        }
     }
 
     /// Writes for the programs which owners have many conversations.
@@ -194,6 +214,13 @@ struct Census {
     over: Vec<FlowKey>,
     /// The keys of living conversations that have a branch, without that branch.
     branched: BTreeSet<FlowKey>,
+    datagrams: Vec<Datagrams>,
+}
+
+/// A living entry that its client's next packet would open again.
+struct Datagrams {
+    key: FlowKey,
+    packets: u64,
 }
 
 impl Census {
@@ -208,6 +235,7 @@ impl Census {
             held: vec![0; PLACES as usize],
             over: Vec::new(),
             branched: BTreeSet::new(),
+            datagrams: Vec::new(),
         }
     }
 
@@ -218,6 +246,10 @@ impl Census {
                 self.over.push(*key);
             }
             return;
+        }
+        if !matches!(key.protocol, TCP | SCTP) && self.datagrams.len() < REMOVED_MAX {
+            let (key, packets) = (*key, flow.packets);
+            self.datagrams.push(Datagrams { key, packets });
         }
         if flow.origin == Origin::Reply as u8 {
             return;
