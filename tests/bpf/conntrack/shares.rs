@@ -200,9 +200,14 @@ fn without_a_daemon_a_burst_of_datagrams_gives_way_to_new_connections_and_evicts
 #[test]
 fn full_table_of_new_connections_never_evicts_the_newest() {
     let mut world = world();
-    for port in 1024..1024 + 8 * u16::try_from(ENTRIES).unwrap() {
+    // These fill both tables, and then use each entry of `OPENING` again.
+    let entries = u16::try_from(ENTRIES).unwrap();
+    for port in (0..2 * entries).chain(3 * entries / 2 + 128..2 * entries) {
+        converse(&mut world, CLIENT, 1024 + port);
+    }
+    for port in 1024..1024 + 2 * entries {
         // The kernel evicts in batches. An odd number of entries lets one end within a pair.
-        if port % 1000 == 0 {
+        if port % 500 == 0 {
             let single = key(VNI, 17, (LIGHT, port), (VIP, 9));
             world.set("OPENING", single, Flow::default());
         }
