@@ -159,12 +159,16 @@ fn old_tasks_see_nothing_of_a_one_off_and_get_no_file_of_another_version() -> Re
             rm config/lib/keep; orchctl compose up -d app; show older worker /work
             inside app /config 'cat lib/data/photo'
             orchctl compose up -d
-            show last worker /work"#;
+            show last worker /work
+            inside app /config 'rm log end other.conflict-*'; mv config/tool config/other
+            orchctl compose up -d app
+            echo "at the top: $(inside worker /work 'cat tool other' | xargs)."
+            orchctl compose rollback; inside worker /work 'touch probe && echo writable again'"#;
         let said = stage.typed(host, &project, script)?;
         for moment in ["first", "during run", "after run"] {
             contains(&said, &[&format!("{moment}: 1 1 1 1 data gone keep runs.")])?;
         }
-        // The deployed version has dropped `top`, and must be able to use that name.
+        // Tasks write beside `top`, and the deployed version must be able to use that name.
         for moment in ["old", "older"] {
             contains(&said, &[&format!("{moment}: 1 1 data gone keep runs.")])?;
         }
@@ -175,7 +179,8 @@ fn old_tasks_see_nothing_of_a_one_off_and_get_no_file_of_another_version() -> Re
                 "last: 2 2 2 2 data known.",
             ],
         )?;
-        contains(&said, &["1 2 formatted", "upload", "generated"])
+        contains(&said, &["1 2 formatted", "upload", "generated"])?;
+        contains(&said, &["at the top: 1 2.", "writable again"])
     })
 }
 

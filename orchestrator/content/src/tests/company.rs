@@ -187,6 +187,16 @@ fn deployed_tasks_find_no_placeholder_also_after_a_one_off_of_their_version() {
 }
 
 #[test]
+fn root_of_a_mount_is_pinned_only_to_keep_what_a_deployment_drops() {
+    let project = Project::with(&FILES);
+    project.ship_beside(&Company::default());
+    fs::write(project.local.join("added"), "2").unwrap();
+    assert_eq!(project.ship_beside(&old_tasks()).directories, paths(&[]));
+    fs::remove_file(project.local.join("top")).unwrap();
+    assert_eq!(project.ship_beside(&old_tasks()).directories, paths(&[""]));
+}
+
+#[test]
 fn directory_stays_writable_if_tasks_have_written_there_or_it_has_no_code() {
     let names = ["code", "media", "empty"];
     let project = Project::with(&[("code/a", "1"), ("media/a", "1"), ("empty/.gitkeep", "")]);

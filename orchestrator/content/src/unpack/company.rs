@@ -30,8 +30,8 @@ pub struct Company {
 pub struct Changes {
     /// The shipped files and links that are added, replaced, or dropped for a link to [`ABSENT`].
     pub files: Vec<PathBuf>,
-    /// The directories that gain or lose an entry, and that have only shipped ones. A mount's root
-    /// is never among them, because processes work in it and create their files there.
+    /// The directories that gain or lose an entry, and that have only shipped ones. Processes work
+    /// in a mount's root, so that is among them only if a deployment drops something there.
     pub directories: BTreeSet<PathBuf>,
 }
 
@@ -65,10 +65,12 @@ pub(super) fn spare(
     }
     let listed = steps.iter().filter(|(_, step)| changes_listing(step));
     let mut directories = BTreeSet::from_iter(listed.map(|(key, _)| parent(key)));
+    let dropped = steps.iter().filter(|(_, it)| it.action == Action::Delete);
+    let shrinking = BTreeSet::from_iter(dropped.map(|(key, _)| parent(key)));
     directories.retain(|path| {
-        path.file_name().is_some()
-            && !company.old_roots.contains(path)
-            && is_only_code(volume, path, record)
+        let is_root = path.file_name().is_none() || company.old_roots.contains(path);
+        let has_no_other_way = !company.is_one_off && shrinking.contains(path);
+        (!is_root || has_no_other_way) && is_only_code(volume, path, record)
     });
     let changed = steps.iter().filter(|(_, step)| changes_file(step));
     let mut files = Vec::from_iter(changed.map(|(key, _)| path_of(key)));
