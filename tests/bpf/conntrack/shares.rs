@@ -246,3 +246,19 @@ fn daemon_that_finds_the_table_full_of_datagrams_lets_others_connect_at_once() {
     assert!((150..170).all(|port| establish(&mut world, port)));
     assert!((100..170).all(|port| is_established(&world, port)));
 }
+
+#[test]
+fn handshake_that_finds_no_room_is_not_completed_until_a_connection_has_ended() {
+    let mut world = world();
+    let room = u16::try_from(ENTRIES / 2).unwrap();
+    assert!((1024..1024 + room).all(|port| establish(&mut world, port)));
+    connect(&mut world, CLIENT);
+    assert!(!goes_on(&mut world, CLIENT));
+    assert_eq!(world.dropped(DropReason::FlowTableFull), 2);
+
+    let ended = (LIGHT, 1024);
+    world.run("task_ingress", &fin(FROM_CLIENT, (LOCAL, 80), ended));
+    world.run("task_ingress", &fin(FROM_CLIENT, ended, (VIP, 80)));
+    assert!(goes_on(&mut world, CLIENT));
+    assert!((1025..1024 + room).all(|port| is_established(&world, port)));
+}

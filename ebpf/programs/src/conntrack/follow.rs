@@ -67,8 +67,13 @@ pub fn follow_from(
     if tag.is_some() && floating::must_learn(packet, &scratch.forward, tag) {
         return None;
     }
+    scratch.lacks_room = false;
     if !goes_on(packet, scratch, entry, proven, way) {
         return None;
+    }
+    // The server must not accept a connection that the next burst could evict.
+    if scratch.lacks_room && packet.is_stateful() && !packet.closes() {
+        return Some(Err(DropReason::FlowTableFull));
     }
     if !proven && retry::hides(packet, scratch, entry) {
         return Some(Ok(TC_ACT_SHOT));
@@ -310,7 +315,7 @@ fn promote(scratch: &mut Scratch, entry: Shared<Flow>, other: Shared<Flow>) {
         scratch.reply.phase = Phase::Established as u8;
     }
     scratch.lend();
-    table::add_conversation();
+    scratch.lacks_room = !table::add_conversation();
 }
 
 /// Whether the flow `other` leads back to the source of `scratch.key`, and so belongs to the other

@@ -45,6 +45,8 @@ pub struct Scratch {
     pub floating: u32,
     /// Whether the packet that opens a conversation is from the middle of a connection.
     pub is_mid_stream: bool,
+    /// Whether the packet has proven its conversation, but `FLOWS` had no room for it.
+    pub lacks_room: bool,
     /// For a packet to the mesh address: the address that its process gave, if that is known.
     pub asked: Address,
     /// The index of the client's address in the maps `OPENED` and `HELD`, which count the
