@@ -106,8 +106,10 @@ impl Scene<'_> {
         )?;
         let check = self.typed("! orchctl policy check tunnel_app stranger:80")?;
         contains(&check, &["orch.policy.to", "tunnel_vpn"])?;
-        let trace = self.typed("orchctl net trace tunnel_app stranger:80 || true")?;
-        contains(&trace, &["orch.policy.to", "tunnel_vpn"])?;
+        for source in ["tunnel_app", "tunnel_app.1"] {
+            let trace = self.typed(&format!("orchctl net trace {source} stranger:80 || true"))?;
+            contains(&trace, &["orch.policy.to", "tunnel_vpn"])?;
+        }
         let denied = self.typed(&format!("! {APP} {fetch}"))?;
         self.stage
             .says("the sidecar is refused", &denied, &["can't connect"])

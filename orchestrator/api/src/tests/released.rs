@@ -89,7 +89,7 @@ fn remove_declared_label(answer: &mut Value) {
             fields.values_mut().for_each(remove_declared_label);
         }
         Value::Array(items) => items.iter_mut().for_each(remove_declared_label),
-        _ => {}
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
 

@@ -13,6 +13,7 @@ use orch_api_types::orch;
 use orch_core::control::{find_network, find_node, find_task};
 use orch_core::networking::network::policy::Identity;
 use orch_core::networking::network::{self, DesiredNetwork, Found, Vni};
+use orch_core::objects::task::SlotId;
 use orch_core::store::State as Store;
 use orch_dataplane::DropReason;
 use orch_dataplane::trace::{self, Cluster, Hop, Host, Outcome, Packet, Sender};
@@ -425,7 +426,14 @@ fn add_cluster(cluster: &mut Cluster, state: &Store) {
 fn task_addresses(state: &Store, text: &str) -> Vec<(Vni, IpAddr)> {
     // A sidecar's service has no name in DNS.
     let sidecar = || {
-        let mut tasks = state.tasks_of(Some(&state.service_by_name(text)?.id));
+        let numbered = text.rsplit_once('.');
+        let numbered = numbered.and_then(|(service, slot)| Some((service, slot.parse().ok()?)));
+        let (service, slot) = match numbered {
+            Some((service, slot)) => (service, Some(SlotId::Number(slot))),
+            None => (text, None),
+        };
+        let tasks = state.tasks_of(Some(&state.service_by_name(service)?.id));
+        let mut tasks = tasks.filter(|task| slot.is_none() || task.slot() == slot.as_ref());
         tasks
             .find(|task| task.is_wanted() && state.network_owner(task).is_some())
             .cloned()
