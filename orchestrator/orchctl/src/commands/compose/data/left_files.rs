@@ -70,9 +70,10 @@ fn describe(service: &str, directory: &GivenDirectory, keys: &BTreeSet<String>) 
             false => ".".to_owned(),
         };
         let pack = format!("{} -cf - -C {target} {members}", run("tar"));
+        // Other tasks write there too, so the local files must stay, which `-k` ensures.
         (
             names,
-            format!("mkdir -p {word} && {pack} | tar -xf - -C {word}"),
+            format!("mkdir -p {word} && {pack} | tar -xkf - -C {word}"),
         )
     };
     Some(format!(
@@ -110,7 +111,7 @@ mod tests {
             let keys = keys.iter().map(ToString::to_string).collect();
             describe("app", &directory, &keys).unwrap_or_default()
         };
-        let of_directory = "app -cf - -C /conf ./-a | tar -xf - -C '/p/my conf'";
+        let of_directory = "app -cf - -C /conf ./-a | tar -xkf - -C '/p/my conf'";
         assert!(fetch("in", &["in/-a", "out/b"]).ends_with(of_directory));
         assert!(fetch("file", &["file"]).ends_with("mv '/p/my conf.new' '/p/my conf'"));
         assert_eq!(fetch("in", &["out/b"]), "");
