@@ -104,11 +104,9 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
             mkdir -p config/a static; echo 1 | tee config/a/b config/a/old config/c >static/page
             orchctl compose up -d
             mv config/a/old config/a/new
-            orchctl compose run --rm -T test sh -c 'cat /work/a/new && ! cat /work/a/old'
+            orchctl compose run --rm -T test ls /work/a/new /work/a/old
             await_names "after run" "b old"
-            echo 2 >config/a/b; orchctl compose up -d app; show second
-            echo "mixed: $(inside app sh -c 'cd /config/a; cat new; cat old || echo no' | xargs)," \
-                "$(inside worker sh -c 'cd /part; cat old; cat new || echo no' | xargs)."
+            echo 2 >config/a/b; orchctl compose up -d app; show second; names mixed
             inside worker sh -c 'echo lost >/work/a/b' || echo "a pin is read-only"
             inside worker sh -c 'echo shared >/work/upload'; inside app cat /config/upload
             echo 3 | tee config/a/b >config/c; orchctl compose restart app; show third
@@ -124,23 +122,20 @@ fn old_tasks_keep_their_files_in_a_directory_that_they_share_with_new_ones() -> 
         ];
         contains(&said, &versions)?;
         contains(&said, &["back: 1 1, 1 1, 1.", "all: 3 3, 3 3, 3."])?;
-        contains(
-            &said,
-            &["mixed: 1 no, 1 no.", "back: b old.", "all: b new."],
-        )?;
+        contains(&said, &["mixed: b new.", "back: b old.", "all: b new."])?;
         contains(&said, &["is read-only", "shared", "no pin"])
     })
 }
 
 #[test]
-fn old_tasks_see_nothing_of_a_one_off_and_get_no_file_of_another_version() -> Result<()> {
+fn old_tasks_keep_links_modes_and_directories_of_code_beside_another_version() -> Result<()> {
     in_lab(Options::swarm(1), |stage| {
         let host = stage.host(1)?;
         let project = project(host, "edits")?;
         let script = r#"exec </dev/null
             export COMPOSE_FILE=docker-compose.yml:worker.yml
             inside() { orchctl compose exec -T "$1" sh -c "cd $2; $3" 2>/dev/null; }
-            look='cat top link new pkg/x lib/k* lib/gone/y; ls lib; test -x tool && echo runs'
+            look='cat top link pkg/x lib/k* lib/gone/y; ls lib; test -x tool && echo runs'
             show() { echo "$1: $(inside $2 $3 "$look" | xargs)."; }
             mkdir -p config/a config/lib/gone config/lib/data static; cd config
             echo 1 | tee a/b top other tool lib/keep lib/gone/y lib/data/z >../static/page
@@ -156,31 +151,26 @@ fn old_tasks_see_nothing_of_a_one_off_and_get_no_file_of_another_version() -> Re
             show "after run" worker /work; inside worker /work 'cat other other.conflict-*' | xargs
             orchctl compose up -d app; show old worker /work; show new app /config
             inside app /config 'echo generated >top; cat top; rm top'
+            orchctl compose stop worker; orchctl compose start worker
+            echo "restarted beside: $(inside app /config 'cat new lib/known' | xargs)."
             rm config/lib/keep; orchctl compose up -d app; show older worker /work
             inside app /config 'cat lib/data/photo'
             orchctl compose up -d
-            show last worker /work
-            inside app /config 'rm log end other.conflict-*'; mv config/tool config/other
-            orchctl compose up -d app
-            echo "at the top: $(inside worker /work 'cat tool other' | xargs)."
-            orchctl compose rollback; inside worker /work 'touch probe && echo writable again'"#;
+            show last worker /work"#;
         let said = stage.typed(host, &project, script)?;
         for moment in ["first", "during run", "after run"] {
             contains(&said, &[&format!("{moment}: 1 1 1 1 data gone keep runs.")])?;
         }
-        // Tasks write beside `top`, and the deployed version must be able to use that name.
+        // The deployed version has dropped `top`, and must be able to use that name.
         for moment in ["old", "older"] {
             contains(&said, &[&format!("{moment}: 1 1 data gone keep runs.")])?;
         }
         contains(
             &said,
-            &[
-                "new: 2 2 2 2 2 data keep known.",
-                "last: 2 2 2 2 data known.",
-            ],
+            &["new: 2 2 2 2 data keep known.", "last: 2 2 2 data known."],
         )?;
         contains(&said, &["1 2 formatted", "upload", "generated"])?;
-        contains(&said, &["at the top: 1 2.", "writable again"])
+        contains(&said, &["restarted beside: 2 2."])
     })
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::{Project, blob, checkout};
 use crate::manifest::{Manifest, Role};
 use crate::pack::Tree;
-use crate::unpack::{ABSENT, Changes, Company, Update, Wanted};
+use crate::unpack::{Changes, Company, Newcomer, Update, Wanted};
 
 const FILES: [(&str, &str); 5] = [
     ("top", "1"),
@@ -51,8 +51,14 @@ impl Project {
         made
     }
 
-    fn is_placeholder(&self, name: &str) -> bool {
-        fs::read_link(self.volume.0.join(name)).is_ok_and(|target| target == Path::new(ABSENT))
+    /// Ships the local files, and returns the company of a later task while their tasks run.
+    fn run_tasks(&self, newcomer: Newcomer) -> Company {
+        self.ship_beside(&Company::default());
+        Company {
+            old_roots: [PathBuf::new()].into(),
+            old_versions: vec![Manifest::read(&self.archive()[..]).unwrap()],
+            newcomer,
+        }
     }
 
     fn has(&self, name: &str) -> bool {
@@ -60,17 +66,10 @@ impl Project {
     }
 }
 
-fn old_tasks() -> Company {
+fn alone(newcomer: Newcomer) -> Company {
     Company {
-        old_roots: [PathBuf::new()].into(),
-        is_one_off: false,
-    }
-}
-
-fn one_off() -> Company {
-    Company {
-        is_one_off: true,
-        ..old_tasks()
+        newcomer,
+        ..Company::default()
     }
 }
 
@@ -79,53 +78,60 @@ fn paths(names: &[&str]) -> BTreeSet<PathBuf> {
 }
 
 #[test]
-fn files_that_a_one_off_drops_leave_only_what_old_tasks_need_for_their_mounts() {
+fn dropped_file_that_no_pin_can_hide_stays_unless_the_newcomer_must_lack_it() {
+    for (newcomer, at_top, beside_data) in [
+        (Newcomer::Deployed, false, false),
+        (Newcomer::Job, true, false),
+        (Newcomer::Restarted, true, true),
+        (Newcomer::OneOff, true, true),
+    ] {
+        let project = Project::with(&FILES);
+        let company = project.run_tasks(newcomer);
+        fs::write(project.volume.0.join("uploads/photo"), "of a task").unwrap();
+        for name in ["top", "uploads/sample"] {
+            fs::remove_file(project.local.join(name)).unwrap();
+        }
+        for name in ["lib/old", "gone"] {
+            fs::remove_dir_all(project.local.join(name)).unwrap();
+        }
+        let changes = project.ship_beside(&company);
+        assert_eq!(changes.directories, paths(&["gone", "lib", "lib/old"]));
+        assert_eq!(project.has("top"), at_top, "{newcomer:?}");
+        assert_eq!(project.has("uploads/sample"), beside_data, "{newcomer:?}");
+        assert!(project.has("gone") && !project.has("gone/c") && !project.has("lib/old"));
+
+        project.ship_beside(&Company::default());
+        assert!(!project.has("top") && !project.has("uploads/sample") && !project.has("gone"));
+        assert_eq!(project.read("uploads/photo").unwrap(), "of a task");
+    }
+}
+
+#[test]
+fn job_gets_no_dropped_file_at_the_top_of_a_flat_directory() {
+    let project = Project::with(&[("1.sql", "1"), ("2.sql", "1")]);
+    let company = project.run_tasks(Newcomer::Job);
+    fs::remove_file(project.local.join("2.sql")).unwrap();
+    project.ship_beside(&company);
+    assert!(!project.has("2.sql"));
+}
+
+#[test]
+fn file_of_an_ended_version_goes_while_others_run() {
     let project = Project::with(&FILES);
-    project.ship_beside(&Company::default());
-    fs::write(project.volume.0.join("uploads/photo"), "of a task").unwrap();
-    for name in ["top", "uploads/sample"] {
-        fs::remove_file(project.local.join(name)).unwrap();
-    }
-    for name in ["lib/old", "gone"] {
-        fs::remove_dir_all(project.local.join(name)).unwrap();
-    }
+    let (company, first) = (project.run_tasks(Newcomer::Restarted), project.archive());
     fs::write(project.local.join("added"), "2").unwrap();
-    let changes = project.ship_beside(&one_off());
-    assert_eq!(changes.directories, paths(&["gone", "lib", "lib/old"]));
-    let files = BTreeSet::from_iter(changes.files);
-    assert_eq!(files, paths(&["added", "top", "uploads/sample"]));
-    assert!(project.is_placeholder("top") && project.is_placeholder("uploads/sample"));
-    assert!(project.has("gone") && !project.has("gone/c") && !project.has("lib/old"));
-
-    let again = project.ship_beside(&one_off());
-    assert!(again.files.is_empty(), "their mounts stay: {again:?}");
     project.ship_beside(&Company::default());
-    assert!(!project.has("top") && !project.has("uploads/sample") && !project.has("gone"));
-    assert_eq!(project.read("uploads/photo").unwrap(), "of a task");
+    project.install(&first, &company);
+    assert!(!project.has("added"));
 }
 
 #[test]
-fn placeholder_is_no_write_and_gives_way_when_its_file_returns() {
+fn file_replaces_a_directory_beside_a_one_off() {
     let project = Project::with(&FILES);
-    project.ship_beside(&Company::default());
-    fs::remove_file(project.local.join("top")).unwrap();
-    project.ship_beside(&one_off());
-    assert!(project.volume.has_only_own_files());
-    fs::write(project.local.join("top"), "1").unwrap();
-    project.ship_beside(&old_tasks());
-    assert_eq!(project.read("top").unwrap(), "1");
-}
-
-#[test]
-fn directory_that_becomes_a_file_gets_no_placeholders() {
-    let project = Project::with(&FILES);
-    project.ship_beside(&Company::default());
+    let mut company = project.run_tasks(Newcomer::OneOff);
+    company.old_roots.insert("gone".into());
     fs::remove_dir_all(project.local.join("gone")).unwrap();
     fs::write(project.local.join("gone"), "a file").unwrap();
-    let company = Company {
-        old_roots: paths(&["", "gone"]),
-        is_one_off: true,
-    };
     project.ship_beside(&company);
     assert_eq!(project.read("gone").unwrap(), "a file");
 }
@@ -133,11 +139,11 @@ fn directory_that_becomes_a_file_gets_no_placeholders() {
 #[test]
 fn what_a_one_off_writes_to_its_own_files_is_set_aside_under_the_reported_names() {
     let project = Project::with(&FILES);
-    project.ship_beside(&Company::default());
+    let company = project.run_tasks(Newcomer::OneOff);
     for name in ["top", "added"] {
         fs::write(project.local.join(name), "edited").unwrap();
     }
-    project.ship_beside(&one_off());
+    project.ship_beside(&company);
     for name in ["top", "added", "lib/a"] {
         fs::write(project.volume.0.join(name), "formatted").unwrap();
     }
@@ -159,10 +165,7 @@ fn what_a_one_off_has_written_stays_if_its_version_is_deployed_next() {
     let project = Project::with(&FILES);
     project.ship_beside(&Company::default());
     fs::write(project.local.join("top"), "edited").unwrap();
-    project.ship_beside(&Company {
-        is_one_off: true,
-        ..Company::default()
-    });
+    project.ship_beside(&alone(Newcomer::OneOff));
     fs::write(project.volume.0.join("top"), "migrated").unwrap();
     project.ship_beside(&Company::default());
     fs::write(project.local.join("lib/a"), "2").unwrap();
@@ -171,59 +174,34 @@ fn what_a_one_off_has_written_stays_if_its_version_is_deployed_next() {
 }
 
 #[test]
-fn deployed_tasks_find_no_placeholder_also_after_a_one_off_of_their_version() {
-    for earlier in [None, Some(one_off())] {
-        let project = Project::with(&FILES);
-        project.ship_beside(&Company::default());
-        fs::write(project.volume.0.join("uploads/photo"), "of a task").unwrap();
-        for name in ["top", "uploads/sample"] {
-            fs::remove_file(project.local.join(name)).unwrap();
-        }
-        for company in earlier.into_iter().chain([old_tasks()]) {
-            project.ship_beside(&company);
-        }
-        assert!(!project.has("top") && !project.has("uploads/sample"));
-    }
-}
-
-#[test]
-fn root_of_a_mount_is_pinned_only_to_keep_what_a_deployment_drops() {
-    let project = Project::with(&FILES);
-    project.ship_beside(&Company::default());
-    fs::write(project.local.join("added"), "2").unwrap();
-    assert_eq!(project.ship_beside(&old_tasks()).directories, paths(&[]));
-    fs::remove_file(project.local.join("top")).unwrap();
-    assert_eq!(project.ship_beside(&old_tasks()).directories, paths(&[""]));
-}
-
-#[test]
-fn directory_stays_writable_if_tasks_have_written_there_or_it_has_no_code() {
-    let names = ["code", "media", "empty"];
-    let project = Project::with(&[("code/a", "1"), ("media/a", "1"), ("empty/.gitkeep", "")]);
-    project.ship_beside(&Company::default());
+fn directory_stays_writable_unless_it_has_only_code_and_loses_some() {
+    let dropped = ["code/a", "media/a", "empty/.gitkeep"];
+    let project =
+        Project::with(&["code/a", "media/a", "empty/.gitkeep", "up/a"].map(|it| (it, "1")));
+    let company = project.run_tasks(Newcomer::Deployed);
     for name in ["code/__pycache__", "media/user"] {
         fs::create_dir(project.volume.0.join(name)).unwrap();
     }
-    for name in names {
-        fs::write(project.local.join(name).join("added"), "2").unwrap();
+    for name in dropped {
+        fs::remove_file(project.local.join(name)).unwrap();
     }
-    let changes = project.ship_beside(&old_tasks());
-    assert_eq!(changes.directories, paths(&["code"]));
+    fs::create_dir(project.local.join("new")).unwrap();
+    for name in ["up/added", "new/added"] {
+        fs::write(project.local.join(name), "2").unwrap();
+    }
+    assert_eq!(project.ship_beside(&company).directories, paths(&["code"]));
 }
 
 #[test]
 fn file_of_a_task_that_was_committed_stays_when_an_earlier_version_returns() {
-    for is_one_off in [false, true] {
+    for newcomer in [Newcomer::Deployed, Newcomer::OneOff] {
         let project = Project::with(&FILES);
         project.ship_beside(&Company::default());
         let commit = || {
             for name in ["uploads/photo", "top"] {
                 fs::write(project.local.join(name), "of a task").unwrap();
             }
-            project.ship_beside(&Company {
-                is_one_off,
-                ..Company::default()
-            });
+            project.ship_beside(&alone(newcomer));
         };
         for name in ["uploads/photo", "top"] {
             fs::write(project.volume.0.join(name), "of a task").unwrap();

@@ -5,33 +5,45 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use super::compare::{Action, Base, Disk, New, Step, Steps};
 use super::record::Record;
-use crate::digest_of;
-use crate::manifest::{Content, key, parents, path_of};
-
-/// The target of a symbolic link that stands for no file. Opening it fails as for a missing one.
-pub const ABSENT: &str = "/nonexistent/file-of-another-version";
+use crate::manifest::{Manifest, key, parents, path_of};
 
 /// Who else uses a volume when it is updated.
 #[derive(Debug, Clone, Default)]
 pub struct Company {
     /// The parts of the volume that running tasks of other versions mount; empty for the whole.
     pub old_roots: BTreeSet<PathBuf>,
-    /// Whether the update is for a one-off command, whose version is not deployed.
-    pub is_one_off: bool,
+    /// The versions of those tasks.
+    pub old_versions: Vec<Manifest>,
+    /// For whom the volume is updated.
+    pub newcomer: Newcomer,
+}
+
+/// The task that gets its version. It decides who has a dropped file that no pin can hide.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Newcomer {
+    /// A deployed task must not load a module or a setting that its commit has deleted.
+    #[default]
+    Deployed,
+    /// Nor must a job run a deleted migration. But the old tasks serve while it runs, and after it
+    /// has failed, so they keep the modules at the top of their tree.
+    Job,
+    /// A task that starts again in its container takes nothing from the others.
+    Restarted,
+    /// Nor does a one-off command, whose version is not deployed.
+    OneOff,
 }
 
 /// What tasks of other versions must not see of an update.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// The shipped files and links that are added, replaced, or dropped for a link to [`ABSENT`].
+    /// The shipped files and links that are replaced.
     pub files: Vec<PathBuf>,
-    /// The directories that gain or lose an entry, and that have only shipped ones. Processes work
-    /// in a mount's root, so that is among them only if a deployment drops something there.
+    /// The directories that lose an entry and have only shipped ones, and new ones that may take a
+    /// lost entry's place. A mount's root is never among them, because tasks create files there.
     pub directories: BTreeSet<PathBuf>,
 }
 
@@ -39,69 +51,63 @@ pub struct Changes {
 #[derive(Debug, Default)]
 pub(super) struct Spared {
     pub changes: Changes,
-    /// The keys of the dropped files that become links to [`ABSENT`].
-    pub placeholders: Vec<String>,
     /// Whether anything stays that the version has dropped.
     pub is_any: bool,
 }
 
-/// The content of a placeholder.
-pub(super) fn absent() -> io::Result<Content> {
-    digest_of(&mut ABSENT.as_bytes()).map(Content::Link)
-}
-
-/// Takes the deletions out of `steps` whose paths old tasks need for their mounts.
-///
-/// Only a one-off gets placeholders. A deployed program would fail on one at every attempt, if it
-/// reads the whole directory or creates a file of that name.
+/// Takes the deletions out of `steps` that old tasks need, for themselves or for their mounts.
 pub(super) fn spare(
     volume: &Path,
     record: &Record,
     steps: &mut Steps,
     company: &Company,
-) -> io::Result<Spared> {
+) -> Spared {
     if company.old_roots.is_empty() {
-        return Ok(Spared::default());
+        return Spared::default();
     }
     let listed = steps.iter().filter(|(_, step)| changes_listing(step));
     let mut directories = BTreeSet::from_iter(listed.map(|(key, _)| parent(key)));
     let dropped = steps.iter().filter(|(_, it)| it.action == Action::Delete);
     let shrinking = BTreeSet::from_iter(dropped.map(|(key, _)| parent(key)));
     directories.retain(|path| {
-        let is_root = path.file_name().is_none() || company.old_roots.contains(path);
-        let has_no_other_way = !company.is_one_off && shrinking.contains(path);
-        (!is_root || has_no_other_way) && is_only_code(volume, path, record)
+        let existing = path.ancestors().find(|it| volume.join(it).is_dir());
+        path.file_name().is_some()
+            && existing.is_some_and(|it| shrinking.contains(it))
+            && !company.old_roots.contains(path)
+            && is_only_code(volume, path, record)
     });
     let changed = steps.iter().filter(|(_, step)| changes_file(step));
-    let mut files = Vec::from_iter(changed.map(|(key, _)| path_of(key)));
-    let (mut placeholders, mut kept, absent) = (Vec::new(), Vec::new(), absent()?);
+    let files = changed.map(|(key, _)| path_of(key)).collect();
+    let is_top_of_tree = |path: &PathBuf| {
+        let mut directories = steps.iter().filter(|(_, it)| it.disk == Disk::Directory);
+        company.old_roots.contains(path) && directories.any(|(key, _)| parent(key) == *path)
+    };
+    let mut kept = Vec::new();
     for (key, step) in steps.iter().filter(|(_, it)| it.action == Action::Delete) {
-        let is_directory = step.disk == Disk::Directory;
-        let is_hidden = directories.contains(&parent(key))
-            && (!is_directory || directories.contains(&path_of(key)));
-        let is_needed = company.is_one_off || (is_directory && directories.contains(&path_of(key)));
-        if is_hidden
-            || !is_needed
-            || parents(key).any(|key| steps.get(key).is_some_and(becomes_file))
-        {
+        let (is_pinned, parent) = (directories.contains(&path_of(key)), parent(key));
+        let is_hidden =
+            directories.contains(&parent) && (is_pinned || step.disk != Disk::Directory);
+        let is_replaced = parents(key).any(|key| steps.get(key).is_some_and(becomes_file));
+        let mut versions = company.old_versions.iter();
+        if is_hidden || is_replaced || !versions.any(|it| it.entries.contains_key(key)) {
             continue;
         }
-        kept.push(key.clone());
-        let is_placeholder = matches!(step.base, Base::Listed(old) if old.content == absent)
-            && step.found.as_ref().is_some_and(fs::Metadata::is_symlink);
-        if !is_directory && !is_placeholder {
-            files.push(path_of(key));
-            placeholders.push(key.clone());
+        let stays = match company.newcomer {
+            Newcomer::Deployed => is_pinned,
+            Newcomer::Job => is_pinned || is_top_of_tree(&parent),
+            Newcomer::Restarted | Newcomer::OneOff => true,
+        };
+        if stays {
+            kept.push(key.clone());
         }
     }
     for key in &kept {
         steps.remove(key);
     }
-    Ok(Spared {
+    Spared {
         changes: Changes { files, directories },
-        placeholders,
         is_any: !kept.is_empty(),
-    })
+    }
 }
 
 fn parent(key: &str) -> PathBuf {
@@ -132,8 +138,7 @@ fn changes_file(step: &Step) -> bool {
     };
     let is_same = matches!(step.base, Base::Listed(old)
         if (old.content, old.access) == (new.content, new.access));
-    let is_untouched = step.disk == Disk::Intact || step.found.is_none();
-    becomes_file(step) && new.is_shipped() && is_untouched && !is_same
+    becomes_file(step) && new.is_shipped() && step.disk == Disk::Intact && !is_same
 }
 
 /// Whether a directory has shipped files, and no sign that tasks write there. Hidden files, such as

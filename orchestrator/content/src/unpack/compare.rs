@@ -293,11 +293,11 @@ fn withhold_journals(root: &OwnedFd, steps: &mut Steps) -> io::Result<()> {
         }
     }
     for (_, step) in steps.iter_mut().filter(|(key, _)| withheld.contains(key)) {
-        step.action = match step.action {
-            Action::Write => Action::Conflict,
-            Action::Skip => Action::Keep,
-            other => other,
-        };
+        if step.action == Action::Write {
+            step.action = Action::Conflict;
+        } else if step.action == Action::Skip {
+            step.action = Action::Keep;
+        }
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ use rustix::fs::{self as sys, Mode, OFlags};
 use rustix::io::Errno;
 
 use adopted::Adopted;
-pub use company::{ABSENT, Changes, Company};
+pub use company::{Changes, Company, Newcomer};
 use compare::{Action, Disk, New, Steps, compare};
 use details::{Details, entries};
 use extract::{open_entry, open_parent};
@@ -197,7 +197,7 @@ impl Directory {
         if record.archive != wanted.archive && wanted.update == Update::UnlessWritten {
             provisional::set_aside(&self.0, &mut record)?;
         }
-        if !company.is_one_off && !record.provisional.keys.is_empty() {
+        if company.newcomer != Newcomer::OneOff && !record.provisional.keys.is_empty() {
             record.provisional = Provisional::default();
             record.save(&self.0)?;
         }
@@ -221,14 +221,13 @@ impl Directory {
             Err(error) => return swap.finish(&record).and(Err(error)),
         };
         overrule(&mut steps, record.is_new, is_sync, is_forced);
-        let spared = company::spare(&self.0, &record, &mut steps, company)?;
+        let spared = company::spare(&self.0, &record, &mut steps, company);
         let written = steps.iter().filter(|(_, it)| it.action == Action::Write);
         let needed = written.flat_map(|(key, _)| parents(key).chain([key.as_str()]));
         let needed = BTreeSet::from_iter(needed);
         staged.retain(|key, _| needed.contains(key.as_str()));
         let details = swap.keep_access(&record)?;
         swap.retain(&staged)?;
-        staged.extend(swap.stage_placeholders(&spared.placeholders)?);
         adopted::note(&mut record, &steps);
         (record.archive, record.staged) = (Digest::LOWEST, staged);
         record.is_complete &= is_sync;
@@ -239,8 +238,8 @@ impl Directory {
             swap.install(&record, is_forced)
         })?;
         swap.finish(&record)?;
-        let placed = record.settle_with(&self.0, &spared.placeholders)?;
-        if company.is_one_off && !record.is_new {
+        let placed = BTreeSet::from_iter(record.settle(&self.0)?);
+        if company.newcomer == Newcomer::OneOff && !record.is_new {
             let shipped = placed.iter().filter(|key| steps.contains_key(*key));
             record.provisional.keys.extend(shipped.cloned());
             record.provisional.returns = !company.old_roots.is_empty();

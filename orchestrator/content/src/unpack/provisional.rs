@@ -11,11 +11,11 @@ use rustix::fs::{self as sys, AtFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use super::company::absent;
 use super::compare::find;
 use super::extract::open_parent;
 use super::record::{Record, Stamp};
-use crate::manifest::path_of;
+use crate::digest_of;
+use crate::manifest::{Content, path_of};
 
 /// The files that one-off commands have brought, and no deployed task has.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -51,8 +51,8 @@ pub(super) fn set_aside(volume: &Path, record: &mut Record) -> io::Result<()> {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(error.into()),
         }
-        // No version has this content, so each replaces the file.
-        entry.content = absent()?;
+        // No version has a link without a target, so each replaces the file.
+        entry.content = Content::Link(digest_of(&mut io::empty())?);
         record.files.insert(key.clone(), Stamp::of(&found));
     }
     Ok(())

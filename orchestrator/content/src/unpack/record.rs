@@ -10,7 +10,6 @@ use orch_units::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::adopted::Adopted;
-use super::company::absent;
 use super::compare::{Base, find};
 use super::details::{Details, has_attributes};
 use super::provisional::Provisional;
@@ -45,7 +44,7 @@ pub(super) struct Record {
     /// They are added when the next task starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Details>,
-    /// Whether it has placeholders for what its archive has dropped, because other tasks need them.
+    /// Whether it has files that its archive has dropped, because other tasks need them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_spared: bool,
     #[serde(default)]
@@ -156,22 +155,6 @@ impl Record {
             true => Writes::Content,
             false => writes,
         }
-    }
-
-    /// Like [`Self::settle`]. The `placeholders` keep the roles of the files that they stand for, so
-    /// that a later update drops them.
-    pub(super) fn settle_with(
-        &mut self,
-        volume: &Path,
-        placeholders: &[String],
-    ) -> io::Result<BTreeSet<String>> {
-        let entry = |key: &String| Some((key.clone(), *self.entries.get(key)?));
-        let dropped = Vec::from_iter(placeholders.iter().filter_map(entry));
-        let (placed, content) = (BTreeSet::from_iter(self.settle(volume)?), absent()?);
-        for (key, entry) in dropped.into_iter().filter(|(key, _)| placed.contains(key)) {
-            self.entries.insert(key, Entry { content, ..entry });
-        }
-        Ok(placed)
     }
 
     /// Records which staged files are in place, and forgets the others. Returns the former.

@@ -8,13 +8,12 @@ use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{self as sys, AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 
-use super::company::ABSENT;
 use super::compare::find;
 use super::details::{Details, entries};
 use super::extract::{extract, open_entry, open_parent};
@@ -76,18 +75,6 @@ impl Swap {
         Ok(())
     }
 
-    /// Stages a link to [`ABSENT`] for each key.
-    pub(super) fn stage_placeholders(&self, keys: &[String]) -> io::Result<Files> {
-        let mut staged = Files::new();
-        for key in keys {
-            let path = self.incoming.join(path_of(key));
-            fs::create_dir_all(path.with_file_name(""))?;
-            symlink(ABSENT, &path)?;
-            staged.insert(key.clone(), Stamp::of(&fs::symlink_metadata(path)?));
-        }
-        Ok(staged)
-    }
-
     /// What the volume has at these keys.
     fn listing<'a>(&self, keys: impl Iterator<Item = &'a String>) -> io::Result<Listing> {
         let mut listing = Listing::new();
@@ -129,10 +116,6 @@ impl Swap {
         }
         let mut directories = Listing::new();
         for (path, staged) in list(&self.incoming) {
-            // A directory that has only placeholders stays as it is.
-            if !record.staged.contains_key(&key(&path)) {
-                continue;
-            }
             let (parent, name) = match open_parent(&self.root, &path) {
                 Err(error) if !is_forced && is_displaced(&error) => continue,
                 opened => opened.map_err(at(&path))?,

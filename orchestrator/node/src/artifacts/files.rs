@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use orch_content::pack::SINGLE_FILE;
-use orch_content::unpack::{Update, Wanted};
+use orch_content::unpack::{Newcomer, Update, Wanted};
 use orch_core::networking::network::policy::ONE_OFF;
 use orch_core::objects::Task;
 use orch_core::objects::mount::{Mount, MountSource};
@@ -77,6 +77,18 @@ fn failed(mount: &Mount) -> impl Fn(io::Error) -> EngineError + '_ {
     }
 }
 
+fn newcomer(task: &Task) -> Newcomer {
+    if matches!(&task.owner, TaskOwner::Service { labels, .. } if labels.contains_key(ONE_OFF)) {
+        Newcomer::OneOff
+    } else if task.job_iteration().is_some() {
+        Newcomer::Job
+    } else if task.container_origin.is_some() {
+        Newcomer::Restarted
+    } else {
+        Newcomer::Deployed
+    }
+}
+
 impl Artifacts {
     /// Fetches the archives that a container's volumes will need.
     pub(crate) async fn fetch_files(
@@ -106,8 +118,6 @@ impl Artifacts {
         task: &Task,
     ) -> Result<Vec<Turn>, EngineError> {
         let spec = &task.spec.container;
-        let is_one_off = matches!(&task.owner,
-            TaskOwner::Service { labels, .. } if labels.contains_key(ONE_OFF));
         let mut turns = Vec::new();
         if volumes(spec).next().is_none() {
             return Ok(turns);
@@ -133,7 +143,7 @@ impl Artifacts {
                 let directory = volume.ok_or(io::ErrorKind::NotFound)?.directory;
                 let permit = self.volumes.acquire(name.clone()).await?;
                 let permit = self
-                    .install(name, &directory, wanted, is_one_off, permit)
+                    .install(name, &directory, wanted, newcomer(task), permit)
                     .await?;
                 self.on_disk(move |_| {
                     let _permit = permit;

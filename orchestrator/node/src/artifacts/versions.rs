@@ -4,12 +4,13 @@
 //! ended, as a one-off or a failed job does, it returns to one that still runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, BufReader};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use orch_content::Digest;
-use orch_content::unpack::{Company, Directory, Wanted};
+use orch_content::manifest::Manifest;
+use orch_content::unpack::{Company, Directory, Newcomer, Wanted};
 use orchd_loops::long_round;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -73,7 +74,7 @@ impl Artifacts {
         name: &str,
         directory: &Directory,
         version: Wanted,
-        is_one_off: bool,
+        newcomer: Newcomer,
         permit: P,
     ) -> io::Result<P> {
         let (directory, asked) = (directory.clone(), directory.clone());
@@ -89,7 +90,8 @@ impl Artifacts {
         }
         let company = Company {
             old_roots: old.iter().map(|mount| mount.subpath.clone()).collect(),
-            is_one_off,
+            old_versions: self.manifests(name, &old).await,
+            newcomer,
         };
         self.on_disk(move |store| {
             let archive = || store.open(&version.archive);
@@ -102,6 +104,33 @@ impl Artifacts {
             Ok(permit)
         })
         .await
+    }
+
+    /// The versions of these `mounts`.
+    async fn manifests(&self, name: &str, mounts: &[LiveMount]) -> Vec<Manifest> {
+        let versions = mounts.iter().map(|it| (it.files.archive, wanted(it.files)));
+        let mut manifests = Vec::new();
+        for version in BTreeMap::from_iter(versions).into_values() {
+            // A version whose archive is lost must not keep its successor from starting.
+            match self.manifest(version).await {
+                Ok(manifest) => manifests.push(manifest),
+                Err(error) => tracing::warn!(%error, name, "cannot spare a running task's files"),
+            }
+        }
+        manifests
+    }
+
+    async fn manifest(&self, version: Wanted) -> io::Result<Manifest> {
+        let read = || {
+            self.on_disk(move |store| Manifest::read(BufReader::new(store.open(&version.archive)?)))
+        };
+        match read().await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.fetch_archive(&version, &|_| {}).await?;
+                read().await
+            }
+            read => read,
+        }
     }
 
     async fn live_mounts(&self, name: &str) -> io::Result<Vec<LiveMount>> {
@@ -177,14 +206,16 @@ impl Artifacts {
         let asked = directory.clone();
         let present = self.on_disk(move |_| asked.archive()).await?;
         let kept = live.iter().find(|mount| mount.files.archive == present);
-        // A one-off's placeholders stay while other versions run beside it.
+        // Another update would take a running one-off's files for deployed ones.
         let is_settled = kept.is_some() && archives(&live).len() > 1;
         let next = kept.or(live.first()).filter(|_| !is_settled);
         if let Some(version) = next.map(|mount| wanted(mount.files)) {
             let asked = directory.clone();
             if self.on_disk(move |_| asked.is_outdated(&version)).await? {
                 self.fetch_archive(&version, &|_| {}).await?;
-                return self.install(name, &directory, version, false, permit).await;
+                let installing =
+                    self.install(name, &directory, version, Newcomer::Restarted, permit);
+                return installing.await;
             }
         }
         let (current, old): (Vec<_>, Vec<_>) =

@@ -35,7 +35,7 @@ pub(super) fn prepare(
     store: &Store,
     directory: &Path,
 ) -> io::Result<Vec<DirectoryPin>> {
-    let is_pinned = |path: &Path| paths.contains(path) && view.has(path);
+    let is_pinned = |path: &Path| paths.contains(path) && view.has_below(path);
     let mut pins = Vec::new();
     for path in paths.iter().filter(|path| is_pinned(path)) {
         if path.parent().is_some_and(is_pinned) {
@@ -44,7 +44,7 @@ pub(super) fn prepare(
         let name = directory.join(format!("{:016x}", rand::random::<u64>()));
         let writable = by_descriptor(&store.writable).join(&name);
         fs::create_dir_all(&writable)?;
-        symlink(Path::new("/").join(path), writable.join(PLACE))?;
+        symlink(path, writable.join(PLACE))?;
         let mut copier = Copier {
             view,
             paths,
@@ -115,7 +115,6 @@ impl DirectoryPin {
             }
         }
         place.cover_with(&self.copy)?;
-        let hidden = hidden.reopen()?;
         let in_copy = |path| directory(&hidden, path).ok_or(io::ErrorKind::NotFound);
         for (path, mount) in shared {
             in_copy(path)?.cover_with(&mount)?;
@@ -134,10 +133,10 @@ pub(super) fn detach(view: &View, container: &Path) -> io::Result<()> {
         // An interrupted update may have left only a part.
         if let (Ok(path), Ok(copy)) = (fs::read_link(pin.join(PLACE)), fs::metadata(pin.join(COPY)))
         {
-            pins.push((PathBuf::from_iter(path.components().skip(1)), copy));
+            pins.push((path, copy));
         }
     }
-    let attached = |view: View| {
+    let attached = || {
         let mut found = pins
             .iter()
             .map(|(path, copy)| view.find(path).filter(|it| it.is(copy)));
@@ -145,7 +144,7 @@ pub(super) fn detach(view: &View, container: &Path) -> io::Result<()> {
     };
     in_own_thread(|| {
         view.enter()?;
-        while let Some(pin) = attached(view.reopen()?) {
+        while let Some(pin) = attached() {
             fchdir(&pin.file)?;
             umount2(".", MntFlags::MNT_DETACH)?;
         }

@@ -1,13 +1,9 @@
-//! Pins of single files and symbolic links. A file that a container lacks is covered with a link
-//! that leads nowhere.
+//! Pins of single files and symbolic links.
 
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-
-use orch_content::unpack::ABSENT;
 
 use super::Store;
 use super::view::{View, by_descriptor, new_mount};
@@ -16,7 +12,7 @@ pub(super) struct FilePin {
     /// In the volume.
     path: PathBuf,
     /// The file that the container has had there.
-    original: Option<Metadata>,
+    original: Metadata,
     /// A mount of the copy that is not attached yet.
     copy: OwnedFd,
 }
@@ -32,17 +28,13 @@ pub(super) fn prepare(
     fs::create_dir(&writable)?;
     let mut pins = Vec::new();
     for path in paths {
-        let (name, found) = (pins.len().to_string(), view.find(path));
-        let is_copied = match &found {
-            Some(found) => found.copy_to(&writable.join(&name))?,
-            // A new directory is hidden as a whole.
-            None if path.parent().and_then(|it| view.find(it)).is_none() => false,
-            None => symlink(ABSENT, writable.join(&name)).map(|()| true)?,
-        };
-        if is_copied {
+        let name = pins.len().to_string();
+        if let Some(found) = view.find(path)
+            && found.copy_to(&writable.join(&name))?
+        {
             pins.push(FilePin {
                 path: path.clone(),
-                original: found.map(|found| found.metadata),
+                original: found.metadata,
                 copy: new_mount(&store.read_only.join(directory).join(name))?,
             });
         }
@@ -57,7 +49,7 @@ pub(super) fn attach(view: &View, pins: &[FilePin]) -> io::Result<()> {
         // The same file is still there if a task has just changed it, or another mount has it.
         if let Some(found) = view.find(&pin.path)
             && !found.metadata.is_dir()
-            && pin.original.as_ref().is_none_or(|it| !found.is(it))
+            && !found.is(&pin.original)
         {
             found.cover_with(&pin.copy)?;
         }

@@ -1,7 +1,7 @@
 //! Lets running tasks keep their version of the shipped files during and after an update.
 //!
 //! All tasks of a writable directory share one volume. So in each container of another version, a
-//! copy is mounted over each changed file, and over each directory whose listing changes. These
+//! copy is mounted over each changed file, and over each directory that loses an entry. These
 //! *pins* are read-only, because a write to one would be lost.
 
 mod directories;

@@ -46,9 +46,9 @@ impl View {
         )
     }
 
-    /// Whether a path of the volume is in this mount.
-    pub(super) fn has(&self, path: &Path) -> bool {
-        path.starts_with(&self.mount.subpath)
+    /// Whether a path of the volume is below this mount's root.
+    pub(super) fn has_below(&self, path: &Path) -> bool {
+        path.starts_with(&self.mount.subpath) && path != self.mount.subpath
     }
 
     /// Moves the calling thread into the container's mount namespace.
@@ -60,11 +60,6 @@ impl View {
     pub(super) fn enter_copy(&self) -> io::Result<Self> {
         self.enter()?;
         leave_mounts()?;
-        self.reopen()
-    }
-
-    /// The view in the calling thread's namespace, with any pin that now covers the whole mount.
-    pub(super) fn reopen(&self) -> io::Result<Self> {
         Ok(Self {
             namespace: self.namespace.try_clone()?,
             directory: open_target(Path::new("/"), &self.mount)?,
