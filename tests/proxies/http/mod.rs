@@ -9,6 +9,7 @@ mod laptop;
 mod middlewares;
 mod production;
 mod reboot;
+mod retries;
 mod routes;
 mod safety;
 mod tutorials;
