@@ -37,6 +37,7 @@ use crate::error::Error;
 use crate::floating::{FloatingIps, handover};
 use crate::maps::Maps;
 use crate::maps::diff::repairs;
+use crate::maps::migrate;
 use crate::maps::pins::Pins;
 use crate::maps::services::{Names, ServiceNumbers};
 use crate::maps::sizes::TableSizes;
@@ -107,6 +108,8 @@ pub struct DataPlane {
     /// Ids of endpoints whose containers may forward packets.
     routers: BTreeSet<String>,
     fences: Fences,
+    /// The deadlines in an earlier daemon's maps, until these are replaced.
+    inherited_lease_ends: BTreeMap<u64, u64>,
     /// The packet sizes of tasks for which the running containers' devices are set.
     sized_for: Sizes,
     /// The cookies of the containers' network namespaces.
@@ -182,6 +185,7 @@ impl DataPlane {
             revoker: Revoker::default(),
             node,
             vxlan_port: config.vxlan_port,
+            inherited_lease_ends: migrate::lease_ends(&pins)?,
             pins,
             bpf_dir: config.bpf_dir,
             outside,

@@ -1,10 +1,11 @@
 //! Takes over the connections from the maps of an earlier daemon, which have another layout or
-//! another size. The daemon writes all other content of the maps itself.
+//! another size, and reads their leases. The daemon writes all other content of the maps itself.
 //!
 //! A table of connections that has not changed is shared: old and new programs use the same one.
 //! The others are copied twice: before the programs are replaced, and again afterwards for
 //! connections that began in between. Entries in the new maps are never overwritten.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::mem::{offset_of, size_of};
 use std::path::Path;
@@ -14,11 +15,12 @@ use aya::maps::{HashMap, MapData, MapError, MapInfo};
 use aya_obj::generated::BPF_NOEXIST;
 use orch_ebpf_common::policy::{Learned, Observed, ObservedKey, OutsideKey};
 use orch_ebpf_common::{
-    Affinity, AffinityKey, Backend, Flow, FlowKey, OriginalDestination, SocketKey, Target,
+    Affinity, AffinityKey, Attachment, Backend, Flow, FlowKey, OriginalDestination, SocketKey,
+    Target,
 };
 
 use crate::error::Error;
-use crate::maps::pins::pinned;
+use crate::maps::pins::{Pins, pinned};
 
 /// The tables that are shared if their keys, values and sizes are the same. A connection that
 /// begins while they are copied can be lost.
@@ -46,6 +48,22 @@ pub(crate) fn carry(from: &Path, to: &Path) -> Result<usize, Error> {
     carried += copy_equal::<OutsideKey, Learned>(from, to, "LEARNED", |_| 0)?;
     carried += copy_equal::<ObservedKey, Observed>(from, to, "OBSERVED", |_| 0)?;
     Ok(carried)
+}
+
+/// The deadlines that the programs of other layouts enforce, by sandbox number.
+pub(crate) fn lease_ends(pins: &Pins) -> Result<BTreeMap<u64, u64>, Error> {
+    let mut ends = BTreeMap::new();
+    for maps in pins.other_maps()? {
+        if has::<u32, Attachment>(&maps, "ATTACHMENTS")? {
+            let attachments: HashMap<MapData, u32, Attachment> = pinned(&maps, "ATTACHMENTS")?;
+            let leased = attachments
+                .iter()
+                .flatten()
+                .filter(|(_, it)| it.lease_end != 0);
+            ends.extend(leased.map(|(_, it)| (it.sandbox, it.lease_end)));
+        }
+    }
+    Ok(ends)
 }
 
 fn last_seen(flow: &[u8; FLOW]) -> u32 {
@@ -112,7 +130,7 @@ fn copy<K: Pod, V: Pod>(
         );
     }
     let mut copied = 0;
-    for (key, value) in entries {
+    for (key, value) in entries.into_iter().skip(used.saturating_sub(capacity)) {
         match target.insert(&key, &value, u64::from(BPF_NOEXIST)) {
             Ok(()) => copied += 1,
             Err(error) if is_skipped(&error) => {}

@@ -273,6 +273,7 @@ impl DataPlane {
         self.carry_conversations()?;
         self.sweep_links()?;
         self.pins.remove_other_layouts()?;
+        self.inherited_lease_ends.clear();
         self.resolved.load()?;
         self.in_charge = true;
         Ok(())

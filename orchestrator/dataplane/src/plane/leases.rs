@@ -56,7 +56,10 @@ impl DataPlane {
         }
         let held = self.held_lease_ends();
         let ends = by_sandbox.into_iter().filter_map(|(sandbox, fence)| {
-            let known = held.get(&sandbox).copied().map(Timestamp::from_nanos);
+            let known = held
+                .get(&sandbox)
+                .or(self.inherited_lease_ends.get(&sandbox));
+            let known = known.copied().map(Timestamp::from_nanos);
             // In the map, 0 means that there is no deadline.
             Some((sandbox, Fence::deadline(fence, known)?.as_nanos().max(1)))
         });

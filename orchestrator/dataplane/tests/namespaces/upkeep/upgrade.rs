@@ -13,13 +13,15 @@ use std::time::{Duration, Instant};
 use aya::maps::MapInfo;
 use aya::programs::links::{FdLink, PinnedLink};
 use orch_core::networking::network::Protocol;
-use orch_dataplane::TableSizes;
+use orch_core::volumes::lease::{Fence, Fences};
+use orch_dataplane::{DropReason, TableSizes, lease_clock};
 use orch_ebpf_common::LAYOUT_VERSION;
 use orch_ebpf_common::flow::FLOW_ENTRIES;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
-use crate::lab::{Container, Host, Lab, Namespace, overlay};
+use crate::lab::{Container, Host, Lab, Namespace, VNI, overlay};
 use crate::sockets::{Server, UdpServer, connect, greeting, patience, talk};
+use crate::tunnel::tunnel_port::dropped;
 
 /// Two hosts with a client on the first and a server on the second one. Connections of every kind
 /// run between them and with an outside client.
@@ -268,4 +270,32 @@ fn connections_that_begin_during_a_change_of_the_map_layout_survive() {
             latest.iter().for_each(|stream| talk(stream, "meanwhile"));
         }
     });
+}
+
+#[test]
+fn leases_keep_their_deadlines_through_a_change_of_the_map_layout() {
+    let lab = Lab::new(1);
+    let host = &lab.hosts[0];
+    let [client, leased, replaced] = [2, 3, 4].map(|last| host.container(last));
+    let mut cluster = Cluster::with_tasks(&lab, &[&client, &leased, &replaced]);
+    cluster.desired().leased.insert((VNI, leased.address));
+    cluster.apply();
+    let later = lease_clock() + Duration::from_hours(1);
+    let fences = Fences::from([
+        ((VNI, leased.address), Fence::Until(later)),
+        ((VNI, replaced.address), Fence::Until(lease_clock())),
+    ]);
+    host.run(|_, plane| plane.as_mut().unwrap().set_fences(fences).unwrap());
+    let _server = Server::start(&leased.namespace, "task", PORT);
+
+    host.die();
+    fs::rename(layout_dir(host), host.bpf_dir.join("v1")).unwrap();
+    host.open();
+    cluster.apply_on(host);
+
+    let socket = replaced.namespace.run(|| UdpSocket::bind("0.0.0.0:0"));
+    socket.unwrap().send_to(b"!", (client.address, 9)).unwrap();
+    let stream = connect(&client.namespace, leased.address, PORT).unwrap();
+    assert!(greeting(&stream).starts_with("task "));
+    assert_eq!(dropped(host, DropReason::LeaseExpired), 1);
 }
