@@ -25,7 +25,7 @@ const PROGRAMS: &str = include_str!("programs.sh");
 const DISK: &str = include_str!("disk.sh");
 /// Programs of this machine that tests call. An archive with test programs contains them in
 /// addition to the commands of busybox.
-const CALLED: [&str; 6] = ["ip", "iptables", "nft", "nsenter", "ping", "tc"];
+const CALLED: [&str; 7] = ["ip", "iptables", "nft", "nsenter", "ping", "ss", "tc"];
 /// The directory from which `iptables` loads its matches and targets.
 const IPTABLES_EXTENSIONS: &str = "/usr/lib/x86_64-linux-gnu/xtables";
 /// Kernel modules that orchd's data plane and its tests use. An archive with test programs gets
@@ -40,6 +40,7 @@ const MODULES: &[&str] = &[
     "nft_nat",
     "sch_ingress",
     "sctp",
+    "tcp_diag",
     "tun",
     "udp_diag",
     "veth",
