@@ -71,7 +71,7 @@
 //!
 //! | Map | Entries | When it is full |
 //! |---|---|---|
-//! | `FLOWS` | 262144, two per conversation | owners with many conversations cannot open more, see [`share`]. Nothing is evicted. While no loader runs, a new conversation replaces one that is over, or stays in `OPENING` |
+//! | `FLOWS` | 262144, two per conversation | owners with many conversations cannot open more, see [`share`]. Nothing is evicted. While no loader runs, a new conversation replaces one that is over. A stream also replaces a flow of datagrams, or else is not established |
 //! | `EXPIRING` | 131072 | its oldest key is dropped, and only the loader removes that conversation |
 //! | `OPENING` | 65536, two per conversation | the least recently used entries are evicted; a conversation whose first answer comes late is lost |
 //! | `AFFINITY` | 65536 | the same; such a client may get another backend |
