@@ -165,10 +165,8 @@ impl DataPlane {
         if let Some(refusal) = restored.failure {
             return Err(refusal);
         }
-        let programs = match loaded {
-            Some(loaded) => Programs::from_loaded(loaded, &pins),
-            None => Programs::load(&pins, &config.table_sizes)?,
-        };
+        let programs = loaded.map(|loaded| Ok(Programs::from_loaded(loaded, &pins)));
+        let programs = programs.unwrap_or_else(|| Programs::load(&pins, &config.table_sizes))?;
         let maps = Maps::open(&pins.maps())?;
         let held = maps.read()?;
         let attachments = devices::attachments(&netlink, held.attachments.keys()).await?;

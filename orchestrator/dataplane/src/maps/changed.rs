@@ -43,7 +43,6 @@ impl ChangedEntries {
         // Every field is named, so that a new one is not forgotten.
         let DesiredNetwork {
             version,
-            peers,
             networks,
             endpoints,
             frontends,
@@ -51,19 +50,21 @@ impl ChangedEntries {
             project_names,
             task_projects,
             reverse_names,
-            down,
-            awaited_hosts,
-            awaited,
-            packet_bytes,
-            uses_encryption,
-            zones,
-            floating,
             policies,
             identities,
             bans,
             node_addresses,
-            short_timers,
-            linux_timers,
+            // `have_same_basis` compares these.
+            peers: _,
+            down: _,
+            awaited_hosts: _,
+            awaited: _,
+            packet_bytes: _,
+            uses_encryption: _,
+            zones: _,
+            floating: _,
+            short_timers: _,
+            linux_timers: _,
             // The caller follows these by itself.
             encrypting: _,
             leased: _,
@@ -73,14 +74,7 @@ impl ChangedEntries {
             sleep: _,
             standbys: _,
         } = now;
-        let others = (&before.peers, &before.down, before.packet_bytes);
-        let is_same =
-            (peers, down, *packet_bytes) == others && *uses_encryption == before.uses_encryption;
-        let hosts = (&before.awaited_hosts, &before.awaited, &before.zones);
-        if !is_same || (awaited_hosts, awaited, zones) != hosts || *floating != before.floating {
-            return None;
-        }
-        if *short_timers != before.short_timers || *linux_timers != before.linux_timers {
+        if !have_same_basis(before, now) {
             return None;
         }
         let (old_networks, new_networks) = differing(&before.networks, networks);
@@ -177,6 +171,20 @@ impl ChangedEntries {
                 || (has_other_names && !desired.project_names.is_empty())
         })
     }
+}
+
+/// Whether two states agree in all on which other entries, or the host's devices, depend.
+fn have_same_basis(before: &DesiredNetwork, now: &DesiredNetwork) -> bool {
+    before.peers == now.peers
+        && before.down == now.down
+        && before.awaited_hosts == now.awaited_hosts
+        && before.awaited == now.awaited
+        && before.packet_bytes == now.packet_bytes
+        && before.uses_encryption == now.uses_encryption
+        && before.zones == now.zones
+        && before.floating == now.floating
+        && before.short_timers == now.short_timers
+        && before.linux_timers == now.linux_timers
 }
 
 /// What the entries of a state need in order to be compiled.

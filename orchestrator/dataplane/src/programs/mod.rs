@@ -125,8 +125,8 @@ impl DeviceProgram {
     }
 }
 
-/// Programs for this host's sockets. Those for the addresses to which they connect and send have the
-/// names of their hooks.
+/// Programs for this host's sockets. Those for the addresses to which they connect and send have
+/// the names of their hooks.
 pub(crate) const SOCKET_PROGRAMS: [&str; 9] = [
     "tcp_timers",
     "connect4",

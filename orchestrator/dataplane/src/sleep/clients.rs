@@ -28,8 +28,8 @@ pub struct Clients {
     pub(crate) desired: DesiredNetwork,
 }
 
-/// A fixed address has a frontend only while its service may sleep. Only the task's sockets show the
-/// connections from before.
+/// A fixed address has a frontend only while its service may sleep. Only the task's sockets show
+/// the connections from before.
 pub(crate) struct FixedAddress {
     pub sandbox: PathBuf,
     pub vni: Vni,
@@ -88,8 +88,8 @@ impl Clients {
         Ok(visits)
     }
 
-    /// Whether a flow has led to a fixed address since before that got its frontend, as those of the
-    /// host's processes do.
+    /// Whether a flow has led to a fixed address since before that got its frontend, as those of
+    /// the host's processes do.
     fn is_direct(&self, flow: &Flow) -> bool {
         let (vni, address) = (Vni(flow.vni.get()), flow.destination.into());
         flow.origin == Origin::Direct as u8

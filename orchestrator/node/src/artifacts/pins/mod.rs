@@ -141,7 +141,7 @@ struct Store {
 }
 
 impl Pins {
-    /// Files come first, because a process in a pinned directory still finds its paths below the pin.
+    /// Files come first, because a process in a pinned directory stays below the pin.
     fn attach(&self) -> io::Result<()> {
         in_own_thread(|| files::attach(&self.view, &self.files))?;
         let attach = |pin: &DirectoryPin| in_own_thread(|| pin.attach(&self.view));

@@ -1,5 +1,5 @@
-//! A volume as one container sees it. A task may have put a link, a pipe or a device at any path, so
-//! nothing here follows a link, or opens a file before its type is known.
+//! A volume as one container sees it. A task may have put a link, a pipe or a device at any path,
+//! so nothing here follows a link, or opens a file before its type is known.
 
 use std::fs::{self, File, Metadata};
 use std::io;
