@@ -13,7 +13,7 @@ use crate::conntrack::{find_socket, floating, recent, share, table};
 use crate::kernel::clock::now;
 use crate::kernel::numbers;
 use crate::kernel::skb::Skb;
-use crate::lb::targets;
+use crate::lb::{retry, targets};
 use crate::parse::packet::Packet;
 use crate::route::decision::{FORWARD, OPEN, Outcome, verdict};
 use crate::route::exit::ReplyPath;
@@ -84,6 +84,9 @@ fn try_open(packet: &Packet, scratch: &mut Scratch) -> Outcome {
     scratch.is_mid_stream = packet.is_stateful() && !packet.opens();
     prepare_flows(scratch, now);
     targets::mark(packet, scratch);
+    if scratch.reply.flags & Flow::SAW_SYN != 0 {
+        retry::prepare(scratch);
+    }
     claim_source_port(packet, scratch)?;
     if scratch.forward.source_port != scratch.key.source_port {
         // Another node could not translate the port back.

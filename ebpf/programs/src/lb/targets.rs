@@ -6,7 +6,6 @@ use orch_ebpf_common::headers::TcpHeader;
 use orch_ebpf_common::{Backend, Be16, Flow, FlowKey, Health, Load, Phase, Target};
 
 use crate::kernel::clock::now;
-use crate::lb::retry;
 use crate::parse::packet::Packet;
 use crate::state::maps::{EJECTIONS, TARGETS};
 use crate::state::scratch::Scratch;
@@ -33,7 +32,6 @@ pub fn mark(packet: &Packet, scratch: &mut Scratch) {
         scratch.reply.flags |= Flow::BYPASSED;
     } else if packet.opens() && !has_data(packet) {
         scratch.reply.flags |= Flow::SAW_SYN;
-        retry::prepare(scratch);
     }
 }
 
