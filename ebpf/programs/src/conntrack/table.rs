@@ -46,7 +46,9 @@ pub extern "C" fn add_conversation() -> bool {
         return false;
     }
     let is_stream = matches!(scratch.key.protocol, TCP | SCTP);
-    if !insert(scratch) && !((0..CANDIDATES).any(|_| make_room(is_stream)) && insert(scratch)) {
+    let is_added =
+        insert(scratch) || ((0..CANDIDATES).any(|_| make_room(is_stream)) && insert(scratch));
+    if !is_added {
         return false;
     }
     share::take_room();
