@@ -141,7 +141,11 @@ fn saturated_cpus_fail_no_connection_and_eject_nothing() -> Result<()> {
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
             for _ in 0..8 * thread::available_parallelism()?.get() {
-                scope.spawn(|| while !is_over.load(Ordering::Relaxed) {});
+                scope.spawn(|| {
+                    while !is_over.load(Ordering::Relaxed) {
+                        std::hint::spin_loop();
+                    }
+                });
             }
             let served = web.serves_all("no connection fails", 15);
             is_over.store(true, Ordering::Relaxed);
