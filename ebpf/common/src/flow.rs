@@ -224,8 +224,8 @@ impl Flow {
     pub const ENDED: u8 = 8;
     /// For replies: they may bypass this node, which chose the backend, by direct server return.
     pub const BYPASSED: u8 = 16;
-    /// For replies of a balanced connection: it began with a SYN, and the response passes this
-    /// node.
+    /// For replies of a balanced connection: it began with a SYN that had no data, and the response
+    /// passes this node.
     pub const SAW_SYN: u8 = 32;
     /// The client is outside the cluster, and has addressed a floating IP.
     pub const FLOATING: u8 = 64;

@@ -173,7 +173,7 @@ impl ChangedEntries {
     }
 }
 
-/// Whether two states agree in all on which other entries, or the host's devices, depend.
+/// Compares the fields on which other entries of the maps, or the host's devices, depend.
 fn have_same_basis(before: &DesiredNetwork, now: &DesiredNetwork) -> bool {
     before.peers == now.peers
         && before.down == now.down

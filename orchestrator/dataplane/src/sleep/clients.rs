@@ -88,8 +88,8 @@ impl Clients {
         Ok(visits)
     }
 
-    /// Whether a flow has led to a fixed address since before that got its frontend, as those of
-    /// the host's processes do.
+    /// Whether a flow goes to a fixed address without using its frontend. A host process has such
+    /// a flow if it connected before the frontend was added.
     fn is_direct(&self, flow: &Flow) -> bool {
         let (vni, address) = (Vni(flow.vni.get()), flow.destination.into());
         flow.origin == Origin::Direct as u8

@@ -141,7 +141,8 @@ struct Store {
 }
 
 impl Pins {
-    /// Files come first, because a process in a pinned directory stays below the pin.
+    /// Files come first. A process whose working directory is then covered keeps using the real
+    /// directory, and has only the pins of the files.
     fn attach(&self) -> io::Result<()> {
         in_own_thread(|| files::attach(&self.view, &self.files))?;
         let attach = |pin: &DirectoryPin| in_own_thread(|| pin.attach(&self.view));
