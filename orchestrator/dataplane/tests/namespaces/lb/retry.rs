@@ -9,6 +9,7 @@ use orch_core::objects::encryption::Encryption;
 use orch_dataplane::Targets;
 
 use crate::cluster::{Cluster, PORT, PUBLISHED, VIP};
+use crate::encryption::expect_sessions;
 use crate::lab::{Container, Lab, Namespace, VNI, overlay, overlay_v6, underlay};
 use crate::sockets::{Server, connect, greeting, talk};
 use crate::upkeep::upgrade::layout_dir;
@@ -189,12 +190,10 @@ fn no_connection_fails_beside_two_refusing_tasks_also_encrypted_and_without_a_da
         let mut service = Service::new(&lab);
         service.cluster.encryption(encryption).keys().apply();
         let _server = service.serve(&[2]);
-        talk(
-            &service.connect(service.tasks[2].address),
-            "the tunnel is up",
-        );
-        if encryption == Encryption::Plain {
+        if encryption.is_plain() {
             lab.hosts[0].die();
+        } else {
+            expect_sessions(&lab);
         }
         for address in [overlay(1), overlay_v6(VIP)] {
             let before = service.retried();
