@@ -33,32 +33,41 @@ const CREATE: &str = "service create --no-resolve-image --network front";
 #[test]
 fn updates_of_services_with_a_health_check_lose_no_short_request() -> Result<()> {
     in_swarm(2, |stage| {
-        let n1 = stage.host(1)?;
-        let network = format!("network create -d overlay --subnet {SUBNET} front");
-        stage.orchctl(n1, &network)?;
-        let servers = "--replicas 4 --stop-grace-period 5s --update-monitor 1s";
-        for how in [
-            "--name vip --publish 8080:6379",
-            "--name names --endpoint-mode dnsrr",
-        ] {
-            let create = format!("{CREATE} --detach {servers} {how}");
-            lab::orchctl(n1).words(&create).args(SERVER).ok()?;
-        }
-        let client = format!("{CREATE} --name client busybox:1.35 sleep 1000000");
-        stage.orchctl(n1, &client)?;
-        stage.running("vip", 4)?;
-        stage.running("names", 4)?;
-        stage.running("client", 1)?;
-
+        deploy(stage)?;
         update_under_load(stage, "stop-first")?;
-        update_under_load(stage, "start-first")?;
-        // Uses every address of the network, so that the tasks of the next updates get addresses
-        // that other containers had. Their connections may fail if anything is still stored for the
-        // earlier use of an address.
+        update_under_load(stage, "start-first")
+    })
+}
+
+/// Connections may fail if anything is still stored for the earlier use of an address.
+#[test]
+fn updates_lose_no_request_when_tasks_get_addresses_that_others_had() -> Result<()> {
+    in_swarm(2, |stage| {
+        deploy(stage)?;
+        update_under_load(stage, "stop-first")?;
         use_all_addresses(stage)?;
         update_under_load(stage, "stop-first")?;
         update_under_load(stage, "start-first")
     })
+}
+
+fn deploy(stage: &Stage) -> Result<()> {
+    let n1 = stage.host(1)?;
+    let network = format!("network create -d overlay --subnet {SUBNET} front");
+    stage.orchctl(n1, &network)?;
+    let servers = "--replicas 4 --stop-grace-period 5s --update-monitor 1s";
+    for how in [
+        "--name vip --publish 8080:6379",
+        "--name names --endpoint-mode dnsrr",
+    ] {
+        let create = format!("{CREATE} --detach {servers} {how}");
+        lab::orchctl(n1).words(&create).args(SERVER).ok()?;
+    }
+    let client = format!("{CREATE} --name client busybox:1.35 sleep 1000000");
+    stage.orchctl(n1, &client)?;
+    stage.running("vip", 4)?;
+    stage.running("names", 4)?;
+    stage.running("client", 1).map(drop)
 }
 
 /// Runs twice as many containers on the network as it has addresses. Addresses are assigned in

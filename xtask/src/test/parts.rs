@@ -27,7 +27,7 @@ const MAIN_SCENARIOS: Suite = Suite::Scenarios(&[Tier::Main]);
 /// A part of the test suite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
-    /// What CI runs after a plain `test`: the rest of sim, bpf and smoke; installs servers, and
+    /// What CI runs after a plain `test`: the rest of bpf and smoke; installs servers, and
     /// needs root and micromamba
     Gate,
     /// Unit and property tests, and the integration tests that belong to no other part
@@ -40,7 +40,7 @@ pub enum Part {
     Bpf,
     /// The main scenario of each feature, on hosts with Docker Engines; needs root and micromamba
     Smoke,
-    /// The other scenarios, and rustdoc; needs root
+    /// The other scenarios, sim and rustdoc; needs root
     Slow,
     /// The scenarios of smoke and slow together; needs root
     E2e,
@@ -63,7 +63,6 @@ impl Part {
     pub fn suites(self) -> &'static [Suite] {
         match self {
             Self::Gate => &[
-                Suite::Simulator,
                 Suite::Namespaces,
                 Suite::OldestKernel,
                 Suite::Scenarios(&[Tier::Feature]),
@@ -72,7 +71,11 @@ impl Part {
             Self::Sim => &[Suite::Simulator],
             Self::Bpf => &[Suite::Packets, Suite::Namespaces, Suite::OldestKernel],
             Self::Smoke => &[Suite::Scenarios(&[Tier::Main, Tier::Feature])],
-            Self::Slow => &[Suite::Rustdoc, Suite::Scenarios(&[Tier::Slow])],
+            Self::Slow => &[
+                Suite::Simulator,
+                Suite::Rustdoc,
+                Suite::Scenarios(&[Tier::Slow]),
+            ],
             Self::E2e => &[Suite::Scenarios(&[Tier::Main, Tier::Feature, Tier::Slow])],
             Self::Heavy => &[Suite::Scenarios(&[Tier::Heavy])],
             Self::Vm => &[Suite::Machines],

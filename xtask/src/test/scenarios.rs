@@ -73,6 +73,7 @@ const ALONE: &[&str] = &[
     "cluster::survival::five_managers_accept_changes_without_two_of_them_but_not_without_three",
     "cluster::survival::managers_on_a_busy_machine_hold_no_election_and_count_no_host_as_lost",
     "services::updates::updates_of_services_with_a_health_check_lose_no_short_request",
+    "services::updates::updates_lose_no_request_when_tasks_get_addresses_that_others_had",
     // Its clients count every request that takes too long.
     "cluster_is_upgraded_from_the_last_release_under_load",
 ];

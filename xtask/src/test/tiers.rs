@@ -10,7 +10,7 @@ pub const MAIN: &[&str] = &[
     "shared_swarm::two_nodes",
     "services::stacks::a_stack_is_deployed",
     "story::",
-    "services::updates::",
+    "services::updates::updates_of_services",
 ];
 
 /// One short scenario for each other feature.
@@ -21,9 +21,7 @@ pub const FEATURES: &[&str] = &[
     "compose::data::",
     "compose::deployments::",
     "compose::first_write::",
-    "compose::generated::first_",
-    "compose::local_files::old_tasks",
-    "compose::plans::",
+    "compose::generated::first_projects",
     "cluster::draining::start_first_drain",
     "encryption::encrypted_network_leaks",
     "floating::connections_survive",
@@ -31,13 +29,11 @@ pub const FEATURES: &[&str] = &[
     "networking::https::",
     "security::locking::restarted_managers",
     "metrics::",
-    "notifications::",
     "page::browser_logs_in",
     "policy::",
     "networking::primary::",
     "networking::retries::no_connection",
     "real_hosts::node_add::two_servers",
-    "real_hosts::packages::",
     "registry::stores::",
     "registry::tags::moved_tag",
     "security::roles::",

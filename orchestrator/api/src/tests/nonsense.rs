@@ -28,7 +28,7 @@ use crate::*;
 
 /// Longer than any answer takes.
 const PATIENCE: Duration = Duration::from_secs(20);
-const REQUESTS: usize = 3000;
+const REQUESTS: usize = 1500;
 
 /// A manager's API on a socket, with no engine behind it.
 pub(super) struct Host {

@@ -1,6 +1,7 @@
 //! Every route with every role, on a real manager without an engine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
 use axum::body::{Body, to_bytes};
 use http::{Request, StatusCode};
@@ -128,10 +129,13 @@ pub(super) async fn with_remote_api(host: Host) -> (Host, Api) {
 
 /// The roles that may call a route, written down independently of the table.
 fn lowest_role(route: &Route) -> Role {
+    // An unoptimised build needs a tenth of a second to compile one.
+    static COMPILED: Mutex<BTreeMap<String, Regex>> = Mutex::new(BTreeMap::new());
     let is = |pattern: &str| {
-        Regex::new(&format!("^({pattern})$"))
-            .unwrap()
-            .is_match(route.pattern)
+        let compile = || Regex::new(&format!("^({pattern})$")).unwrap();
+        let mut compiled = COMPILED.lock().unwrap();
+        let regex = compiled.entry(pattern.to_owned()).or_insert_with(compile);
+        regex.is_match(route.pattern)
     };
     let objects = "(services|tasks|networks|secrets|configs|nodes)";
     if is(&format!(
