@@ -24,6 +24,17 @@ pub fn short_name(image: &str) -> &str {
     name.split(':').next().unwrap_or(name)
 }
 
+/// The values that options or variables with these `names` have in the `parts` of a command and an
+/// environment. A variable such as `REDIS_ARGS` can hold options.
+pub fn option_values<'a>(parts: impl Iterator<Item = &'a String>, names: &str) -> Vec<&'a str> {
+    let words = Vec::from_iter(parts.flat_map(|part| part.split([' ', '\n', '='])));
+    let pairs = words.windows(2);
+    let pairs = pairs.filter(|pair| names.split(' ').any(|name| name == pair[0]));
+    pairs
+        .map(|pair| pair[1].trim_matches(['"', '\'']))
+        .collect()
+}
+
 /// Whether a store listens on the `target` port of a container with this image.
 pub fn is_store(image: &str, target: u16) -> bool {
     let lists = [POSTGRES, REDIS, DATABASES, SEARCH_ENGINES, OTHERS];

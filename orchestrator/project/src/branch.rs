@@ -23,6 +23,9 @@ pub const LIBRARIES: [&str; 10] = [
     "_build",
 ];
 
+/// In `--data-from`, it stands for the last backup of each volume.
+const LAST_BACKUP: &str = "backup";
+
 /// What a project's record says about its copied data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -46,6 +49,9 @@ pub struct DataSource {
     pub stack: String,
     /// Whether its backups are read instead of its volumes.
     pub is_backup: bool,
+    /// The name or ID of the checkpoint to read, if that is not the last backup of each volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<String>,
 }
 
 /// The value of `--egress`.
@@ -90,21 +96,31 @@ impl FromStr for DataSource {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let stack = text.strip_suffix("@backup").unwrap_or(text);
+        let (stack, backup) = match text.split_once('@') {
+            Some((stack, backup)) => (stack, Some(backup)),
+            None => (text, None),
+        };
         let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
-        if stack.is_empty() || !stack.chars().all(is_allowed) {
-            return Err("expected STACK or STACK@backup");
+        let is_valid = |name: &str| !name.is_empty() && name.chars().all(is_allowed);
+        if !is_valid(stack) || !backup.is_none_or(is_valid) {
+            return Err("expected STACK, STACK@backup or STACK@NAME");
         }
         Ok(Self {
             stack: stack.to_owned(),
-            is_backup: stack != text,
+            is_backup: backup.is_some(),
+            checkpoint: backup
+                .filter(|name| *name != LAST_BACKUP)
+                .map(str::to_owned),
         })
     }
 }
 
 impl fmt::Display for DataSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let suffix = if self.is_backup { "@backup" } else { "" };
-        write!(f, "{}{suffix}", self.stack)
+        f.write_str(&self.stack)?;
+        if self.is_backup {
+            write!(f, "@{}", self.checkpoint.as_deref().unwrap_or(LAST_BACKUP))?;
+        }
+        Ok(())
     }
 }

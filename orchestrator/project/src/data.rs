@@ -45,6 +45,8 @@ pub enum RestoreSource {
     },
     /// The copies and the deployment that the last restore has replaced.
     Undo,
+    /// Those of the restore point with this ID.
+    Kept(String),
 }
 
 /// Where a snapshot is.

@@ -8,7 +8,7 @@ use crate::Names;
 use crate::branch::Branch;
 use crate::graph::{Dependencies, Dependency, Graph};
 use crate::images::NextImages;
-use crate::labels::GENERATION;
+use crate::labels::{GENERATION, is_same_anonymous};
 use crate::mounts::{DataTable, Mount, generation_after};
 use crate::protection::Protections;
 
@@ -48,6 +48,10 @@ pub struct Record {
     /// The volumes whose import has not ended, each with its job. No other service gets them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub imports: BTreeMap<String, String>,
+    /// The keys of removed services whose anonymous volumes a restore has filled. Their next `up`
+    /// keeps those.
+    #[serde(skip_serializing_if = "Names::is_empty")]
+    pub restored: Names,
     /// The networks that it has created.
     pub networks: Names,
     /// The secrets that it has created.
@@ -137,11 +141,32 @@ impl Record {
         found.map(|(name, _)| name)
     }
 
+    /// Whether a volume is the project's own.
+    pub fn owns(&self, volume: &str) -> bool {
+        self.volumes
+            .get(volume)
+            .is_some_and(|kind| *kind != OwnedVolume::External)
+    }
+
     /// Whether a deployed service mounts this volume.
     pub fn is_mounted(&self, volume: &str) -> bool {
         self.services
             .values()
             .any(|member| member.volumes.contains(volume))
+    }
+
+    /// The anonymous volume that has taken the place of this one in the `project`, or else itself.
+    pub fn successor<'a>(&'a self, volume: &'a String, project: &str) -> &'a String {
+        let is_used = |name: &&String| {
+            self.is_mounted(name) || self.data.rows().any(|row| row.has_volume(name))
+        };
+        let names = self.volumes.keys();
+        let generations = names.filter(|name| is_same_anonymous(name, volume, project));
+        let used = Vec::from_iter(generations.filter(is_used));
+        match used.first() {
+            Some(other) if !used.contains(&volume) => other,
+            Some(_) | None => volume,
+        }
     }
 
     /// Ends the members that are being `removed`. Their rows of data and their lasting flags stay.
@@ -152,6 +177,7 @@ impl Record {
             self.added_protections.remove(name);
             if let Some(member) = member.filter(|member| !member.is_one_off()) {
                 self.data.spread_versions(&member.key);
+                self.restored.remove(&member.key);
                 flags.retain(|flag, _| is_lasting(flag));
                 // A service without flags is listed too, so that it does not get those of others.
                 self.former_settings.insert(member.key, flags);
@@ -202,7 +228,7 @@ impl Record {
         let rows = self.data.0.get(key).into_iter().flatten();
         // With `volumes_from`, it also has volumes of other services.
         let mut own = rows.filter(|row| row.is_anonymous() && row.source.contains("{{"));
-        if !renews && self.name_of(key).is_some() {
+        if !renews && (self.name_of(key).is_some() || self.restored.contains(key)) {
             return own.find_map(|row| row.volume_options.labels.get(GENERATION).cloned());
         }
         let owned = OwnedVolume::Anonymous(key.to_owned());

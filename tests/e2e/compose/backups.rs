@@ -76,19 +76,13 @@ fn bad_migration_is_undone_on_two_nodes_even_after_a_failed_restore() -> Result<
 /// `says` runs a script in the project's directory, and checks its output.
 fn backups_outlast_down(says: impl Fn(&str, &[&str]) -> Result<()>) -> Result<()> {
     // The anonymous volume has another name afterwards, and soon a first backup of its own.
-    says(
-        "orchctl compose backup; date +%T >../time",
-        &["is complete"],
-    )?;
+    says("orchctl compose backup", &["is complete"])?;
     says("orchctl compose down; orchctl compose up -d", &[])?;
     says(
         "! orchctl compose restore safe --with-deployment --yes",
         &["since \"down\" keep theirs"],
     )?;
-    says(
-        "orchctl compose restore --at $(cat ../time) --yes",
-        &["Restored ledger"],
-    )?;
+    says("orchctl compose restore --yes", &["Restored ledger"])?;
     says(DATA, &["bad bad end"])?;
     says("orchctl compose restore safe --yes", &["Restored ledger"])?;
     says(
@@ -102,8 +96,62 @@ fn backups_outlast_down(says: impl Fn(&str, &[&str]) -> Result<()>) -> Result<()
         "orchctl compose down --all --yes; orchctl compose up -d",
         &[],
     )?;
+    says("! orchctl compose restore --yes", &["removed", "backup ls"])?;
     says("orchctl compose restore --at $(cat ../time) --yes", &[])?;
+    says(DATA, &["good good end"])?;
+    says(&format!("{}; orchctl compose down", write_rows("new")), &[])?;
+    says(
+        "orchctl compose restore safe --yes; orchctl compose up -d",
+        &[],
+    )?;
     says(DATA, &["good good end"])
+}
+
+/// The writer adds a file on one node, and then its row and its key on the other.
+#[test]
+fn checkpoint_is_from_one_instant_and_fills_a_branch_and_a_restore() -> Result<()> {
+    // Redis saves before the freeze, so only the files of `ticks` share the instant of the uploads.
+    const CHECK: &str = r#"keys=$(orchctl compose exec -T db redis-cli -a 'a b' dbsize 2>/dev/null)
+        rows=$(orchctl compose exec -T ticks sh -c 'wc -l </rows/all')
+        files=$(orchctl compose exec -T app sh -c 'ls /uploads | wc -l')
+        echo "$keys keys, $rows rows, $files files"
+        [ $keys -ge 20 -a $rows -le $files -a $files -le $((rows + 1)) ] && echo fits"#;
+    in_swarm(2, |stage| {
+        let manager = stage.host(1)?;
+        let operator = Operator { stage, manager };
+        let project = Project::copy(manager, "tests/e2e/compose/orders")?;
+        let says = |script: &str, wanted: &[&str]| {
+            contains(&stage.typed(manager, &project, script)?, wanted)
+        };
+        let repository = manager.state().join("repository");
+        operator.add_repository(&repository.display().to_string(), "")?;
+        says(
+            "orchctl compose up --wait
+            orchctl compose exec -d app sh -c 'eval \"$WRITE\"'
+            orchctl compose exec -T app sh -c 'until [ -e /uploads/21 ]; do sleep 0.1; done'
+            orchctl compose backup --name busy
+            orchctl compose exec -T app touch /tmp/stop",
+            &["Backup busy of orders is complete"],
+        )?;
+        let branch = "export COMPOSE_PROJECT_NAME=copy";
+        says(
+            &format!("{branch}; orchctl compose up --wait --data-from orders@busy; {CHECK}"),
+            &["fits"],
+        )?;
+        says(
+            &format!("orchctl compose restore busy --yes; {CHECK}; orchctl compose backup ls"),
+            &["fits", "replaced data on n1 and n2"],
+        )?;
+        says(
+            "! orchctl volume rm --old-copies orders_uploads </dev/null",
+            &["nothing was deleted"],
+        )?;
+        says(
+            "orchctl compose -p copy down --all --yes; orchctl compose down --all --yes",
+            &[],
+        )?;
+        says("echo $(orchctl volume ls -q | wc -l) left", &["0 left"])
+    })
 }
 
 #[test]

@@ -211,7 +211,7 @@ impl Scene<'_> {
             target.cmd("umount")?.arg("-l").arg(disk).ok()?;
         }
         operator
-            .run("orchctl volume rm --old-copies pg mapped")
+            .run("orchctl volume rm -y --old-copies pg mapped")
             .map(drop)
     }
 

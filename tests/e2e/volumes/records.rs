@@ -133,7 +133,7 @@ impl Scene<'_> {
         ))?;
         self.has_every_write(target)?;
         operator
-            .run("orchctl service update -q --force plain; orchctl volume rm --old-copies db")?;
+            .run("orchctl service update -q --force plain; orchctl volume rm -y --old-copies db")?;
         operator.will_say(
             "orchctl volume ls --format {{.Name}}:{{.Copies}}.",
             &["db:."],
@@ -176,7 +176,7 @@ impl Scene<'_> {
     fn prune_during_a_move_leaves_the_targets_copy(&self) -> Result<()> {
         let operator = &self.operator;
         let (source, target) = self.workers()?;
-        operator.run("orchctl volume rm --old-copies db")?;
+        operator.run("orchctl volume rm -y --old-copies db")?;
         self.hold_a_move()?;
         // The target must not begin the final pass before the prune, and no task may prevent that.
         target.signal(Daemon::Orchd, "STOP")?;

@@ -98,10 +98,10 @@ fn risky_change_is_undone(production: &Operator<'_>) -> Result<()> {
     let restore = format!("orchctl volume restore -y --snapshot {good} shop_rows");
     production.says(
         &format!("{}; {back_up} -d; {restore}; {CONTENTS}", write("bad")),
-        &["saved together with shop_", "--together", "good bad, 41"],
+        &["good good, 41"],
     )?;
     production.says(
-        &format!("{restore} --together; {CONTENTS}"),
+        &format!("{}; {restore} --together; {CONTENTS}", write("bad")),
         &["good good, 41"],
     )?;
     production.run(&format!("{}; {back_up}", write("live")))?;

@@ -102,7 +102,7 @@ impl Scene {
         let (downtime, summary) = self.downtime("orchctl volume move -q db")?;
         let duration = began.elapsed().as_secs_f64();
         print!("bench: {summary}");
-        self.shell("orchctl volume rm --old-copies db")?;
+        self.shell("orchctl volume rm -y --old-copies db")?;
         wait::until("the old copy to be deleted", secs(300), || {
             let copies = inside(source, "db", "find .. -mindepth 2 -print -quit");
             ensure!(

@@ -18,6 +18,7 @@ pub const FEATURES: &[&str] = &[
     "cluster::backup::swarm_that_lost",
     "bad_input::invalid_input",
     "networking::balancing::",
+    "compose::backups::checkpoint_is",
     "compose::data::",
     "compose::deployments::",
     "compose::first_write::",

@@ -29,6 +29,9 @@ pub struct Stack {
     /// Why a restore keeps it from starting, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
+    /// Why `stack prune` spares it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_because: Option<String>,
 }
 
 /// The body of `POST /orch/stacks/{name}/plans` and `/preview`.

@@ -21,11 +21,11 @@ pub struct StackBackups {
     pub errors: Vec<String>,
 }
 
-/// The result of one `compose backup`.
+/// A checkpoint, or the data that a restore has replaced.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackBackup {
-    /// The ID of the plan that has made it.
+    /// For a checkpoint of `compose backup`, that of its plan.
     #[serde(rename = "ID")]
     pub id: String,
     pub name: Option<String>,
@@ -38,6 +38,10 @@ pub struct StackBackup {
     pub deployment: Option<SavedDeployment>,
     /// Whether this cluster has made it, since its last restore.
     pub own: bool,
+    /// Whether its volumes have been removed since.
+    pub removed: bool,
+    /// The nodes that have it, if it is replaced data and in no repository.
+    pub kept_on: Vec<String>,
 }
 
 /// The deployment that a snapshot records.

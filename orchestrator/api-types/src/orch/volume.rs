@@ -131,6 +131,9 @@ pub struct VolumeCopy {
     /// For one that tasks do not use: the time of its data, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
+    /// Whether other data has taken its place, so that it may have writes that are nowhere else.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
     /// Whether it is the remainder of an interrupted operation, whose source is missing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,

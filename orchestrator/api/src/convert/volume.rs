@@ -231,6 +231,7 @@ fn copies(state: &State, volume: &Volume) -> Vec<orch::VolumeCopy> {
             id: copy.id.to_string(),
             unused_since: Some(rfc3339(copy.since)),
             delete_at: delete_at.map(rfc3339),
+            replaced: copy.fate == Fate::Kept,
             ..orch::VolumeCopy::default()
         })
     });

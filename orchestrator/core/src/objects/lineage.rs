@@ -60,6 +60,16 @@ pub struct Predecessor {
     pub generation: u64,
 }
 
+impl Timeline {
+    /// The beginning of the ID of the snapshot that it was restored from, if that is known.
+    pub fn parent(&self) -> Option<&String> {
+        match &self.origin {
+            Origin::Restored { snapshot } => snapshot.as_ref(),
+            Origin::Empty | Origin::Existing => None,
+        }
+    }
+}
+
 impl Lineage {
     /// The lineage of a volume's first copy.
     pub fn first(timeline: Timeline) -> Self {

@@ -9,7 +9,9 @@ use super::index;
 use super::kinds::State;
 use crate::base::ids::{FileId, NetworkId, ServiceId};
 use crate::objects::backups::{DeploymentStamp, ProjectStamp};
+use crate::objects::project_data::RestorePoint;
 use crate::objects::token::stack_of;
+use crate::objects::volume::{Fate, OldCopy};
 use crate::objects::{
     HistoryEntry, HistoryKey, Network, Service, ServiceSpec, Stack, StackPlan, StoredFile,
 };
@@ -109,6 +111,20 @@ impl State {
         }
     }
 
+    /// The copies of a restore point that still are old copies, with their volumes' names.
+    pub fn kept_copies<'a>(
+        &'a self,
+        point: &'a RestorePoint,
+    ) -> impl Iterator<Item = (&'a String, &'a OldCopy)> {
+        point.copies.iter().filter_map(|(name, copy)| {
+            let (mut old, id) = (self.volume(name)?.old_copies.iter(), &copy.as_ref()?.id);
+            Some((
+                name,
+                old.find(|it| it.id == *id && it.fate != Fate::Deleted)?,
+            ))
+        })
+    }
+
     /// The specs that rollbacks can return to. Their images and files must stay.
     pub fn restorable_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let kept = self
@@ -116,7 +132,8 @@ impl State {
             .filter_map(|entry| entry.specs.as_ref());
         let replaced = self
             .stacks()
-            .filter_map(|stack| Some(&stack.last_restore.as_ref()?.deployment.as_ref()?.specs));
+            .flat_map(|stack| stack.restore_points())
+            .filter_map(|point| Some(&point.deployment.as_ref()?.specs));
         kept.chain(replaced).flat_map(|specs| specs.values())
     }
 

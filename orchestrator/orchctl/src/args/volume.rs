@@ -109,6 +109,9 @@ pub enum VolumeCommand {
         /// Delete only the copies that tasks no longer use
         #[arg(long)]
         old_copies: bool,
+        /// Do not ask before deleting old copies with data that the volume lacks
+        #[arg(short, long)]
+        yes: bool,
         /// Names of volumes
         #[arg(required = true, value_name = "VOLUME")]
         names: Vec<String>,
@@ -168,7 +171,7 @@ pub struct VolumeRestore {
     /// Restore under another name
     #[arg(long = "as", value_name = "VOLUME")]
     pub new_name: Option<String>,
-    /// Also restore the volumes that were saved at the same instant
+    /// Also restore the volumes that were saved with it [default, except with --as]
     #[arg(long, conflicts_with = "new_name")]
     pub together: bool,
     /// Do not ask before replacing a volume

@@ -1,7 +1,7 @@
 //! What is known about the servers in common images.
 
 use orch_api_types::ContainerSpec;
-use orch_common::stores::{DATABASES, POSTGRES, REDIS, SEARCH_ENGINES, short_name};
+use orch_common::stores::{DATABASES, POSTGRES, REDIS, SEARCH_ENGINES, option_values, short_name};
 
 /// The family of a well-known server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,14 +55,7 @@ fn command(container: &ContainerSpec) -> impl Iterator<Item = &str> {
 /// The values of an option in a command or in a variable such as `REDIS_ARGS`, or of a variable.
 fn values<'a>(container: &'a ContainerSpec, names: &str) -> Vec<&'a str> {
     let parts = container.command.iter().chain(&container.args);
-    let words = parts
-        .chain(&container.env)
-        .flat_map(|part| part.split([' ', '\n', '=']));
-    let words = Vec::from_iter(words);
-    let pairs = words.windows(2).filter(|pair| is_in(names, pair[0]));
-    pairs
-        .map(|pair| pair[1].trim_matches(['"', '\'']))
-        .collect()
+    option_values(parts.chain(&container.env), names)
 }
 
 impl Server {

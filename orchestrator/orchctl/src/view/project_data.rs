@@ -49,10 +49,14 @@ pub fn project_backup_row(backup: &StackBackup, zone: &TimeZone) -> Row {
     } else {
         "incomplete"
     };
-    let author = if backup.own {
-        ""
+    let author = if !backup.kept_on.is_empty() {
+        format!(", replaced data on {}", backup.kept_on.join(" and "))
+    } else if !backup.own {
+        ", by another writer".to_owned()
+    } else if backup.removed {
+        ", of removed volumes".to_owned()
     } else {
-        ", by another writer"
+        String::new()
     };
     vec![
         format!("{:.12}", backup.id),

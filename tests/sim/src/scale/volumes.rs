@@ -152,6 +152,7 @@ fn finish_operations(tx: &mut Tx<'_>) -> Result<(), control::ControlError> {
                     .collect(),
                 message: String::new(),
                 pause: None,
+                flaw: None,
             },
         };
         let (id, phase) = (operation.id.clone(), operation.phase);

@@ -300,6 +300,7 @@ impl Daemon<'_> {
         Some(OperationEvent::Saved {
             snapshots: ids,
             pause: None,
+            flaw: None,
             message: String::new(),
         })
     }

@@ -1,5 +1,7 @@
 //! `/orch/stacks/{name}/backups` and `restore`: all of a project's volumes at once.
 
+use std::collections::BTreeSet;
+
 use axum::extract::rejection::PathRejection;
 use axum::extract::{self, State};
 use axum::routing::{delete, post};
@@ -13,8 +15,10 @@ use orch_core::control::Command;
 use orch_core::control::stack::data::{self, Moment, ProjectBackup, ProjectRestore};
 use orch_core::control::stack::{StackCommand, current_stack};
 use orch_core::objects::backups::DeploymentStamp;
+use orch_core::objects::project_data::RestorePoint;
 use orch_core::store::State as Store;
-use orch_core::volumes::snapshots::Relation;
+use orch_core::volumes::snapshots::{Checkpoint, Relation, VolumeSnapshot};
+use orch_core::volumes::volume_lifecycle::defaults::{is_given_up, viewpoint};
 use orch_project::data::{RestoreOrder, RestoreSource};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
@@ -84,6 +88,50 @@ fn saved_deployment(stamp: &DeploymentStamp) -> SavedDeployment {
     }
 }
 
+fn replaced_deployment(point: &RestorePoint) -> Option<SavedDeployment> {
+    let origin = &point.deployment.as_ref()?.origin;
+    Some(SavedDeployment {
+        number: origin.rollback_to?,
+        commit: origin.commit.clone(),
+    })
+}
+
+fn checkpoint_row(state: &Store, checkpoint: &Checkpoint<'_>) -> StackBackup {
+    let first = checkpoint.first();
+    let is_removed = |snapshot: &&VolumeSnapshot| {
+        viewpoint(state, &snapshot.volume).is_of_namesake(snapshot) || is_given_up(state, snapshot)
+    };
+    StackBackup {
+        id: checkpoint.id.to_owned(),
+        name: checkpoint.name.map(str::to_owned),
+        time: rfc3339(checkpoint.time()),
+        volumes: checkpoint.volumes().into_keys().cloned().collect(),
+        complete: checkpoint.is_complete(),
+        deployment: checkpoint.deployment().map(saved_deployment),
+        own: viewpoint(state, &first.volume).relation(first) == Relation::Own,
+        removed: checkpoint.snapshots.iter().all(is_removed),
+        kept_on: Vec::new(),
+    }
+}
+
+/// With the time at which its data was replaced.
+fn point_row(state: &Store, point: &RestorePoint) -> Option<(Timestamp, StackBackup)> {
+    let copies = Vec::from_iter(state.kept_copies(point));
+    let time = copies.iter().map(|(_, copy)| copy.since).max()?;
+    let nodes = BTreeSet::from_iter(copies.iter().map(|(_, it)| it.place.hostname.clone()));
+    let row = StackBackup {
+        id: point.id()?.to_string(),
+        time: rfc3339(time),
+        volumes: copies.iter().map(|(name, _)| (*name).clone()).collect(),
+        complete: copies.len() == point.copies.values().flatten().count(),
+        deployment: replaced_deployment(point),
+        own: true,
+        kept_on: Vec::from_iter(nodes),
+        ..StackBackup::default()
+    };
+    Some((time, row))
+}
+
 async fn list(
     State(api): State<Api>,
     Path(stack): Path,
@@ -91,18 +139,19 @@ async fn list(
 ) -> Result<Json<StackBackups>, ApiError> {
     let manager = api.manager()?;
     let readings = read(&api, &manager, &stack, params.text("repository")).await;
-    let sets = data::sets(&manager.state(), &stack, &readings.repositories);
-    let backups = sets.iter().map(|found| StackBackup {
-        id: found.set.id.to_string(),
-        name: found.set.name.clone(),
-        time: rfc3339(found.time),
-        volumes: found.volumes().into_keys().cloned().collect(),
-        complete: found.is_complete(),
-        deployment: found.deployment.map(saved_deployment),
-        own: found.relation == Relation::Own,
-    });
+    let state = manager.state();
+    let checkpoints = data::checkpoints(&state, &stack, &readings.repositories);
+    let saved = checkpoints
+        .iter()
+        .map(|it| (it.time(), checkpoint_row(&state, it)));
+    let stack = current_stack(&state, &stack);
+    let kept = stack
+        .restore_points()
+        .filter_map(|it| point_row(&state, it));
+    let mut rows = Vec::from_iter(saved.chain(kept));
+    rows.sort_by_key(|(time, _)| *time);
     Ok(Json(StackBackups {
-        backups: backups.collect(),
+        backups: rows.into_iter().map(|(_, row)| row).collect(),
         errors: readings.errors.values().cloned().collect(),
     }))
 }
@@ -120,17 +169,25 @@ async fn remove(
     let manager = api.manager()?;
     let readings = require_all(read(&api, &manager, &stack, params.text("repository")).await)?;
     let state = manager.state();
-    let sets = data::sets(&state, &stack, &readings.repositories);
-    let Some(found) = sets.iter().find(|found| found.set.id.as_str() == id) else {
+    if current_stack(&state, &stack).restore_point(&id).is_some() {
+        return Err(ApiError::bad_request(format!(
+            "{id:.12} is replaced data on the nodes: delete it with \"orchctl volume rm \
+             --old-copies VOLUME\""
+        )));
+    }
+    let checkpoints = data::checkpoints(&state, &stack, &readings.repositories);
+    let Some(found) = checkpoints.iter().find(|found| found.id == id) else {
         let reason = format!("project {stack} has no backup with the ID {id}");
         return Err(ApiError::new(http::StatusCode::NOT_FOUND, reason));
     };
-    found.check_removal(&state, &stack).map_err(|reason| {
+    data::check_removal(&state, &stack, found).map_err(|reason| {
         let id = found.short_id();
         ApiError::bad_request(format!("cannot remove backup {id}: {reason}"))
     })?;
+    let mut rest = found.snapshots.clone();
     for contents in &readings.repositories {
-        let doomed = found.snapshots_in(&contents.secret);
+        let doomed = rest.extract_if(.., |it| contents.catalog.of(&it.volume).contains(it));
+        let doomed = Vec::from_iter(doomed);
         forget(&api, &readings, contents, &doomed).await?;
     }
     Ok(())
@@ -162,14 +219,26 @@ async fn preview(
     JsonBody(body): JsonBody,
 ) -> Result<Json<StackRestorePreview>, ApiError> {
     let (manager, request) = (api.manager()?, parse::<StackRestoreRequest>(body)?);
-    let (state, mut preview) = if let Some(moment) = moment(&request)? {
+    let (state, moment) = (manager.state(), moment(&request)?);
+    let project = current_stack(&state, &stack);
+    let point = request
+        .backup
+        .iter()
+        .find(|id| project.restore_point(id).is_some());
+    let (state, mut preview) = if let Some(moment) = moment.filter(|_| point.is_none()) {
         let readings = require_all(read(&api, &manager, &stack, "").await)?;
         let state = manager.state();
         let preview = preview_backup(&state, &stack, &readings, &moment, request.with_deployment)?;
         (state, preview)
     } else {
-        let state = manager.state();
-        let preview = preview_undo(&state, &stack);
+        let order = RestoreOrder {
+            version: project.version,
+            source: point
+                .cloned()
+                .map_or(RestoreSource::Undo, RestoreSource::Kept),
+        };
+        let point = restore_of(&caller, stack.clone(), order.clone()).point(&project);
+        let preview = preview_point(&state, &point.cloned().unwrap_or_default(), order);
         (state, preview)
     };
     let restore = restore_of(&caller, stack, preview.order.clone());
@@ -212,34 +281,19 @@ fn preview_backup(
     })
 }
 
-fn preview_undo(state: &Store, name: &str) -> StackRestorePreview {
-    let stack = current_stack(state, name);
-    let last = stack.last_restore.unwrap_or_default();
-    let origin = last.deployment.as_ref().map(|replaced| &replaced.origin);
-    let deployment = origin.and_then(|origin| {
-        Some(SavedDeployment {
-            number: origin.rollback_to?,
-            commit: origin.commit.clone(),
-        })
-    });
-    let volumes = last.copies.iter().filter_map(|(name, copy)| {
-        let (volume, id) = (state.volume(name)?, &copy.as_ref()?.id);
-        let replaced = volume.old_copies.iter().find(|old| old.id == *id)?;
-        Some(RestoredVolume {
-            name: name.clone(),
-            snapshot: None,
-            time: rfc3339(replaced.since),
-            deployment: deployment.clone(),
-        })
+fn preview_point(state: &Store, point: &RestorePoint, order: RestoreOrder) -> StackRestorePreview {
+    let deployment = replaced_deployment(point);
+    let volumes = state.kept_copies(point).map(|(name, copy)| RestoredVolume {
+        name: name.clone(),
+        snapshot: None,
+        time: rfc3339(copy.since),
+        deployment: deployment.clone(),
     });
     StackRestorePreview {
         volumes: volumes.collect(),
-        deployment: origin.and_then(|origin| origin.rollback_to),
+        deployment: deployment.map(|it| it.number),
         notices: Vec::new(),
-        order: RestoreOrder {
-            version: stack.version,
-            source: RestoreSource::Undo,
-        },
+        order,
     }
 }
 
@@ -262,6 +316,7 @@ async fn restore(
     let order: RestoreOrder = parse(body)?;
     match &order.source {
         RestoreSource::Undo => caller.change().action = Some("stack.undo-restore"),
+        RestoreSource::Kept(_) => {}
         RestoreSource::Backup { deployment, .. } => {
             caller.change().fields = Vec::from_iter(deployment.map(|_| "Deployment".to_owned()));
         }

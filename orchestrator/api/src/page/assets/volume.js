@@ -147,7 +147,7 @@ function Restore({ volume: { name, nodes }, snapshot: { ID, Time, Repository, Co
   const together = others.length > 0 && `Also replaced, from the same backup if it has them: ${others.join(", ")}.`;
   const left = plan ? Object.keys(Companions).filter((other) => !others.includes(other)) : [];
   const apart = left.length > 0 &&
-    `Saved with it, but not restored: ${left.join(", ")}. "orchctl volume restore --together" takes all.`;
+    `Saved with it, but not restored: ${left.join(", ")}. "orchctl volume restore" takes all.`;
   return html`
     <${Confirm} question="Replace the data of ${name} with snapshot ${ID.slice(0, 8)}?" label="Replace data"
       isDestructive effects=${effects ?? []} warnings=${[together, apart, error]}

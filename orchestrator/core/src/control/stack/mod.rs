@@ -283,6 +283,13 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
     if !submission.is_current(tx, &stack) {
         return Err(ControlError::OutOfSequence);
     }
+    if let Operation::Remove(removal) = &submission.request.operation
+        && removal.asleep_since.is_some()
+        && let Some(reason) = data::reason_to_keep(tx, &stack.name)
+    {
+        let refusal = format!("stack {} is not pruned, because {reason}", stack.name);
+        return Err(ControlError::FailedPrecondition(refusal));
+    }
     let dry_run = submission.dry_run(tx, tx.now())?;
     let tried = &dry_run.plan;
     let id = PlanId::from_random(tx.random());

@@ -142,8 +142,12 @@ pub(super) fn store(tx: &mut Tx<'_>, mut stack: Stack) {
         |stored: &Arc<StackPlan>| stored.stack == stack.name && stored.plan.is_deployment();
     if stack.record.services.is_empty() && !tx.unfinished_plans().any(is_deploying) {
         history::forget_specs(tx, &stack.name);
-        if let Some(last) = &mut stack.last_restore {
-            last.deployment = None;
+        for point in stack
+            .earlier_points
+            .iter_mut()
+            .chain(stack.last_restore.as_deref_mut())
+        {
+            point.deployment = None;
         }
     }
     if tx.stack(&stack.name).is_none_or(|stored| **stored != stack) {

@@ -24,8 +24,11 @@ pub enum DataInput {
 pub struct RestoreInput {
     /// The volumes that it replaces.
     pub volumes: Names,
-    /// Whether they get the copies in [`LastRestore`], and not snapshots.
+    /// Whether they get the copies in [`RestorePoint`], and not snapshots.
     pub is_undo: bool,
+    /// Set if they get the copies of this restore point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<RestorePoint>,
     /// The services that were running when it was accepted.
     pub running: Names,
     /// The jobs and one-shots, which only the next `up` may run.
@@ -34,9 +37,9 @@ pub struct RestoreInput {
     pub rollback: Option<Origin>,
 }
 
-/// What the last restore of a project has replaced. Repeating an unfinished one keeps this.
+/// A restore point: what a restore or an undo has replaced. Repeating an unfinished one keeps this.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastRestore {
+pub struct RestorePoint {
     /// Whether nothing may start. That holds from the first stop until all copies are in place.
     pub is_holding: bool,
     /// The former copy of each volume, if it had one.
@@ -45,6 +48,16 @@ pub struct LastRestore {
     pub running: Names,
     /// Set if it has rolled the services back.
     pub deployment: Option<ReplacedDeployment>,
+    /// Whether an undo has replaced it. Further undos pass it by, and go further back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_undone: bool,
+}
+
+impl RestorePoint {
+    /// That of its first copy. `None` if it has replaced no data.
+    pub fn id(&self) -> Option<&CopyId> {
+        Some(&self.copies.values().flatten().next()?.id)
+    }
 }
 
 /// A copy that a restore has replaced.

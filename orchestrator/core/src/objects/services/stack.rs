@@ -6,8 +6,8 @@ use orch_project::plan::Plan;
 use orch_project::record::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{NetworkId, PlanId, TokenId};
-use crate::objects::project_data::{DataInput, LastRestore};
+use crate::base::ids::{CopyId, NetworkId, PlanId, TokenId};
+use crate::objects::project_data::{DataInput, RestorePoint};
 use crate::objects::token::Rights;
 use crate::objects::{Meta, NetworkSpec, RegistryCredentials, ServiceSpec};
 
@@ -24,7 +24,10 @@ pub struct Stack {
     pub record: Record,
     /// What undoes its last restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_restore: Option<Box<LastRestore>>,
+    pub last_restore: Option<Box<RestorePoint>>,
+    /// Its other restore points, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_points: Vec<RestorePoint>,
 }
 
 impl Stack {
@@ -35,13 +38,33 @@ impl Stack {
             .is_some_and(|last| last.is_holding)
     }
 
-    /// Call this when volumes have left the record. The last restore ends with its last volume.
+    /// All its restore points.
+    pub fn restore_points(&self) -> impl Iterator<Item = &RestorePoint> {
+        self.earlier_points
+            .iter()
+            .chain(self.last_restore.as_deref())
+    }
+
+    /// The one with this ID, whole or as users see it.
+    pub fn restore_point(&self, text: &str) -> Option<&RestorePoint> {
+        let has_id = |id: &CopyId| id.as_str() == text || format!("{:.12}", id.as_str()) == text;
+        self.restore_points()
+            .find(|point| point.id().is_some_and(has_id))
+    }
+
+    /// Call this when volumes have left the record. A restore point ends with its last volume, and
+    /// an external one counts while the table of data has it.
     pub fn forget_restored_volumes(&mut self) {
-        self.last_restore.take_if(|last| {
-            last.copies
-                .retain(|name, _| self.record.volumes.contains_key(name));
-            last.copies.is_empty()
-        });
+        let record = &self.record;
+        let is_left = |point: &mut RestorePoint| {
+            point.copies.retain(|name, _| {
+                record.volumes.contains_key(name)
+                    || record.data.rows().any(|row| row.has_volume(name))
+            });
+            !point.copies.is_empty()
+        };
+        self.last_restore.take_if(|last| !is_left(last));
+        self.earlier_points.retain_mut(is_left);
     }
 }
 

@@ -57,6 +57,14 @@ pub struct Backups {
     /// The last successful one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<Verified>,
+    /// When its record was made. The cluster's earlier snapshots of this name are of a removed
+    /// namesake.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Position>,
+    /// The checkpoint of its last backup, while other volumes of that are being saved. Retention
+    /// waits meanwhile, because only then is it known whether the checkpoint is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<PlanId>,
 }
 
 impl Backups {
@@ -129,7 +137,7 @@ pub struct ProjectStamp {
     pub stack: String,
     /// The deployment that ran.
     pub deployment: Option<DeploymentStamp>,
-    /// Set if all of the project's volumes are saved with it.
+    /// Set if it is part of a checkpoint.
     pub set: Option<BackupSet>,
 }
 
@@ -153,10 +161,10 @@ impl fmt::Display for DeploymentStamp {
     }
 }
 
-/// One backup of a whole project.
+/// What the snapshots of a checkpoint record about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSet {
-    /// The ID of its plan.
+    /// The ID of its plan, if a command has made it.
     pub id: PlanId,
     /// With a name, only a user deletes its snapshots.
     pub name: Option<String>,

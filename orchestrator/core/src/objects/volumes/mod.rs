@@ -3,8 +3,10 @@
 pub mod backups;
 pub(super) mod claim;
 pub mod cloning;
+pub mod freeze;
 pub mod lease;
 pub mod operation;
 pub mod ownership;
+mod report;
 pub mod repository;
 pub mod volume;

@@ -1,4 +1,4 @@
-//! A move, backup or restore of volumes that belong together, and what nodes report about volumes.
+//! A move, backup or restore of volumes that belong together.
 //!
 //! ```text
 //! move            Preparing ─> Prepared ─> Stopping ─> Finishing ─> commit
@@ -13,17 +13,18 @@
 //! the commit, an abort leaves everything as it was.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{ClusterId, CopyId, FileId, LeaseId, NodeId, PlanId, TaskId};
+pub use super::report::{CopyEvent, Fetched, OperationEvent, Phase, Progress, VolumeReport};
+use crate::base::ids::{ClusterId, CopyId, FileId, NodeId, PlanId, TaskId};
 use crate::objects::Meta;
-use crate::objects::backups::{Anchor, FoundSnapshot, ProjectStamp, Purpose};
-use crate::objects::cloning::Cloning;
+use crate::objects::backups::{Anchor, BackupSet, ProjectStamp, Purpose};
+use crate::objects::cloning::{CheckpointName, Cloning};
+use crate::objects::freeze::Freeze;
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
-use crate::objects::writer::Writer;
+use crate::objects::writer::{Position, Writer};
 
 /// An operation in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -219,6 +220,12 @@ pub struct Backup {
     /// Without one, its snapshots get no sequence number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,
+    /// Set if it freezes its tasks together with other backups of its checkpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<Freeze>,
+    /// The data that its scheduled checkpoint cannot save, which becomes its volumes' problem.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<String>,
 }
 
 /// What the snapshots of a backup record about it.
@@ -269,129 +276,12 @@ pub struct SnapshotChoice {
     /// Whether it only comes along with another volume, and so from that one's backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_companion: bool,
-}
-
-/// The steps of an operation, in their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Phase {
-    /// The worker copies while the tasks run.
-    Preparing,
-    /// The tasks run until their replacements are ready, and jobs have ended.
-    Prepared,
-    /// The tasks are being stopped.
-    Stopping,
-    /// No task runs, and the worker copies the rest.
-    Finishing,
-    /// The tasks run again, and the worker uploads its copy.
-    Uploading,
-}
-
-/// A worker's progress.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// The current step, or the result of the last one, for users.
-    pub message: String,
-    /// The estimated duration of the final pass.
-    pub downtime: Option<Duration>,
-    /// What a restore has fetched, by volume.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub fetched: BTreeMap<String, Fetched>,
-}
-
-/// The snapshot that a restore has taken.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fetched {
-    /// The snapshot.
-    pub snapshot: FoundSnapshot,
-    /// Whether it was the default one.
-    pub is_default: bool,
-}
-
-/// A node's report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum VolumeReport {
-    /// About a copy of a volume.
-    Copy {
-        /// The volume.
-        name: String,
-        /// The copy.
-        id: CopyId,
-        /// What the node has found.
-        event: CopyEvent,
-    },
-    /// About a phase of an operation.
-    Operation {
-        /// The operation.
-        id: CopyId,
-        /// The phase in which the worker has acted. A late report is ignored.
-        phase: Phase,
-        /// What has happened.
-        event: OperationEvent,
-    },
-    /// About the deletion of old snapshots.
-    Retention {
-        /// The volume.
-        name: String,
-        /// Why it has failed.
-        error: Option<String>,
-    },
-    /// The node's data plane has a deadline from a lease.
-    LeaseEnforced {
-        /// The volume.
-        name: String,
-        /// The lease.
-        id: LeaseId,
-    },
-    /// A user wants to delete a volume at this node. The node does so once its record is gone.
-    RemovalRequested {
-        /// The volume.
-        name: String,
-    },
-}
-
-/// What a node has found out about a copy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CopyEvent {
-    /// Tasks can use it.
-    Usable,
-    /// Tasks cannot use it, for this reason.
-    Faulty(String),
-    /// It takes this many bytes.
-    Size(u64),
-    /// It exists, though the record lacks it.
-    Found,
-    /// It is gone. Followed by `Found`, the node has refused to delete it.
-    Deleted,
-}
-
-/// What has happened in a phase.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OperationEvent {
-    /// It continues.
-    Progress(Progress),
-    /// It is complete, and what it has written is durable.
-    Done(Progress),
-    /// The backup is complete.
-    Saved {
-        /// The snapshots' IDs by volume.
-        snapshots: BTreeMap<String, String>,
-        /// For users.
-        message: String,
-        /// How long the containers were frozen.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pause: Option<Duration>,
-    },
-    /// The operation has failed, for this reason.
-    Failed(String),
-    /// The repository can be used. It may have a backup of another timeline.
-    Surveyed(Option<FoundSnapshot>),
-    /// A snapshot is intact.
-    Verified {
-        /// The snapshot.
-        snapshot: FoundSnapshot,
-        /// The bytes that were read.
-        bytes: u64,
-    },
+    /// See [`crate::objects::backups::Backups::since`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Position>,
+    /// Set if the snapshot is that of a checkpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointName>,
 }
 
 impl Operation {
@@ -406,12 +296,33 @@ impl Operation {
         }
     }
 
-    /// Why it makes a backup, if it does and that is known.
-    pub fn purpose(&self) -> Option<Purpose> {
+    /// Its parameters, if it is a backup.
+    pub fn backup(&self) -> Option<&Backup> {
         match &self.work {
-            Work::Backup(backup) => Some(backup.stamp.as_ref()?.purpose),
+            Work::Backup(backup) => Some(backup),
             Work::Move { .. } | Work::Restore(_) | Work::Check(_) | Work::Clone(_) => None,
         }
+    }
+
+    /// Why it makes a backup, if it does and that is known.
+    pub fn purpose(&self) -> Option<Purpose> {
+        Some(self.backup()?.stamp.as_ref()?.purpose)
+    }
+
+    /// The checkpoint that it is a part of.
+    pub fn checkpoint(&self) -> Option<&BackupSet> {
+        self.backup()?
+            .stamp
+            .as_ref()?
+            .project
+            .as_ref()?
+            .set
+            .as_ref()
+    }
+
+    /// See [`Backup::freeze`].
+    pub fn freeze(&self) -> Option<Freeze> {
+        self.backup()?.freeze
     }
 
     /// What it finds out, if it is a check.

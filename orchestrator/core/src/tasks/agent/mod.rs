@@ -7,6 +7,7 @@ pub mod failed_logs;
 pub mod holder;
 pub mod holdings;
 pub mod hooks;
+pub mod redis;
 pub mod sidecars;
 #[cfg(test)]
 mod tests;

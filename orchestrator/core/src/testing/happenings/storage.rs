@@ -180,6 +180,7 @@ fn report(bench: &mut Bench, index: usize, kind: usize) {
             snapshots: names.map(|name| (name, "0123abcd".to_owned())).collect(),
             message: String::new(),
             pause: None,
+            flaw: None,
         },
         1 => OperationEvent::Progress(Progress::default()),
         2 => OperationEvent::Done(Progress::default()),

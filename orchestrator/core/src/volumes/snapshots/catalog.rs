@@ -38,6 +38,11 @@ impl Catalog {
         self.by_volume.keys()
     }
 
+    /// The snapshots of all volumes.
+    pub fn snapshots(&self) -> impl Iterator<Item = &VolumeSnapshot> {
+        self.by_volume.values().flatten()
+    }
+
     /// The snapshots of a volume, by their times.
     pub fn of(&self, volume: &str) -> &[VolumeSnapshot] {
         self.by_volume.get(volume).map_or(&[], Vec::as_slice)
@@ -69,7 +74,7 @@ impl Catalog {
     pub fn with_receipts(&self, doomed: &[&VolumeSnapshot]) -> Vec<String> {
         let mut ids = BTreeSet::from_iter(doomed.iter().map(|snapshot| &snapshot.id));
         let mut unneeded = BTreeSet::from_iter(doomed.iter().flat_map(|snapshot| &snapshot.backup));
-        for snapshot in self.by_volume.values().flatten() {
+        for snapshot in self.snapshots() {
             if let Some(backup) = &snapshot.backup
                 && !ids.contains(&snapshot.id)
             {

@@ -2,7 +2,9 @@
 //!
 //! A cluster's own snapshots come first, then its predecessor's, and so on. Among those of one
 //! writer, the sequence number decides. Timelines and clocks decide only between snapshots without
-//! one. Whatever might be newer than the chosen snapshot is named in a note.
+//! one. A removed namesake's snapshots are never the default, and leave a doubt until the new
+//! volume has more than its first backup. Whatever might be newer than the chosen snapshot is named
+//! in a note.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,7 @@ use crate::base::time::Timestamp;
 use crate::objects::backups::Anchor;
 use crate::objects::lineage::{Origin, Timeline};
 use crate::objects::operation::{Fetched, SnapshotChoice};
-use crate::objects::writer::Writer;
+use crate::objects::writer::{Position, Writer};
 
 /// What the cluster knows of the volume whose snapshot is chosen.
 #[derive(Debug, Clone)]
@@ -26,6 +28,8 @@ pub struct Viewpoint<'a> {
     pub timeline: Option<&'a Timeline>,
     /// That of its record.
     pub anchor: Option<&'a Anchor>,
+    /// See [`crate::objects::backups::Backups::since`].
+    pub since: Option<&'a Position>,
 }
 
 /// Who has made a snapshot, as a cluster sees it.
@@ -112,7 +116,7 @@ struct Rank {
 /// Names a snapshot that the user can restore instead.
 pub(super) fn offer(reason: &str, other: &VolumeSnapshot) -> String {
     let (described, id) = (other.describe(), &other.id);
-    format!("{reason} {described}: to restore that, use --snapshot {id:.8}")
+    format!("{reason} {described}: to restore that, use \"volume restore --snapshot {id:.8}\"")
 }
 
 impl<'a> From<&'a SnapshotChoice> for Viewpoint<'a> {
@@ -122,6 +126,7 @@ impl<'a> From<&'a SnapshotChoice> for Viewpoint<'a> {
             writer: choice.writer.clone(),
             timeline: choice.timeline.as_ref(),
             anchor: choice.anchor.as_ref(),
+            since: choice.since.as_ref(),
         }
     }
 }
@@ -172,7 +177,7 @@ impl Viewpoint<'_> {
         &self,
         catalog: &'a Catalog,
     ) -> Result<&'a VolumeSnapshot, NoChoice> {
-        let snapshot = self.default(catalog)?.snapshot;
+        let snapshot = self.latest(catalog)?.snapshot;
         self.note_on_loss(snapshot)
             .map_or(Ok(snapshot), |loss| Err(NoChoice::Missing(loss)))
     }
@@ -236,7 +241,7 @@ impl Viewpoint<'_> {
         snapshots: impl Iterator<Item = &'a VolumeSnapshot>,
     ) -> Vec<&'a VolumeSnapshot> {
         let mut newest = BTreeMap::new();
-        for snapshot in snapshots.filter(|snapshot| snapshot.is_complete) {
+        for snapshot in snapshots.filter(|it| it.is_complete && !self.is_of_namesake(it)) {
             let known = newest.entry(snapshot.writer()).or_insert(snapshot);
             if self.rank(snapshot) >= self.rank(known) {
                 *known = snapshot;
@@ -245,7 +250,45 @@ impl Viewpoint<'_> {
         newest.into_values().collect()
     }
 
+    /// Whether it is of a volume with this name that a user has removed before this one began. A
+    /// restore from it makes it this volume's own.
+    pub fn is_of_namesake(&self, snapshot: &VolumeSnapshot) -> bool {
+        let (Some(writer), Some(since), Some(made)) =
+            (&self.writer, self.since, &snapshot.position)
+        else {
+            return false;
+        };
+        let order = |at: &Position| (writer.generation_of(&at.writer), at.sequence);
+        let anchor = self.anchor.map(|anchor| &anchor.snapshot);
+        writer.remembers(made, snapshot.time)
+            && order(made) < order(since)
+            && !anchor.is_some_and(|id| snapshot.id.starts_with(id))
+            && !self.is_of_timeline(snapshot)
+    }
+
+    /// Only the user knows whether the removal of a namesake was meant.
     fn default<'a>(&self, catalog: &'a Catalog) -> Result<Chosen<'a>, NoChoice> {
+        let complete = catalog.of(self.volume).iter().filter(|it| it.is_complete);
+        let (removed, own): (Vec<_>, Vec<_>) = complete.partition(|it| self.is_of_namesake(it));
+        let Some(removed) = removed.into_iter().max_by_key(|it| self.rank(it)) else {
+            return self.latest(catalog);
+        };
+        let present = match own[..] {
+            [] => "no backup since".to_owned(),
+            [first] if first.is_of_beginning() && self.anchor.is_none_or(|it| !it.is_restore) => {
+                format!("only its first backup since, {}", first.describe())
+            }
+            _ => return self.latest(catalog),
+        };
+        Err(NoChoice::Doubt(format!(
+            "volume {0} was removed and created again, and has {present}. The removed data is in \
+             {1}. Choose with \"orchctl volume restore --snapshot ID {0}\"",
+            self.volume,
+            removed.describe()
+        )))
+    }
+
+    fn latest<'a>(&self, catalog: &'a Catalog) -> Result<Chosen<'a>, NoChoice> {
         let (name, all) = (self.volume, catalog.of(self.volume));
         if let Some(gap) = catalog.gap()
             && !planted::is(Fault::TrustPartialListing)
@@ -351,12 +394,8 @@ impl Viewpoint<'_> {
 
     /// Whether the volume was restored from it.
     fn is_origin(&self, snapshot: &VolumeSnapshot) -> bool {
-        match self.timeline.map(|timeline| &timeline.origin) {
-            Some(Origin::Restored { snapshot: Some(id) }) => snapshot.id.starts_with(id),
-            Some(Origin::Restored { snapshot: None } | Origin::Empty | Origin::Existing) | None => {
-                false
-            }
-        }
+        let parent = self.timeline.and_then(Timeline::parent);
+        parent.is_some_and(|id| snapshot.id.starts_with(id))
     }
 
     fn started_empty(&self, snapshot: &VolumeSnapshot) -> bool {

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `tags` | how snapshots are tagged, and which ones are complete |
 //! | `catalog` | the snapshots of a repository, and those that could not be read |
+//! | `checkpoints` | the snapshots of a project that belong together |
 //! | `choice` | the snapshot that a restore takes |
 //! | `together` | the snapshots of volumes that were saved at one instant |
 //! | `retention` | the snapshots that are deleted |
 
 mod catalog;
+mod checkpoints;
 mod choice;
 mod retention;
 mod tags;
@@ -17,7 +19,10 @@ mod tests;
 mod together;
 
 pub use catalog::Catalog;
+pub use checkpoints::Checkpoint;
 pub use choice::{Chosen, NoChoice, Relation, Viewpoint};
 pub use retention::{Retention, Rules, kept_in_order, recent_by_command};
-pub use tags::{Listed, RECEIPT, SnapshotTimeline, Upload, VolumeSnapshot, host, volume_tag};
+pub use tags::{
+    FLAWED, Listed, RECEIPT, SnapshotTimeline, Upload, VolumeSnapshot, host, volume_tag,
+};
 pub use together::choose_all;

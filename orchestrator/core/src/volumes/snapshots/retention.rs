@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::catalog::Catalog;
+use super::checkpoints::Checkpoint;
 use super::tags::{VolumeSnapshot, utc};
 use crate::base::ids::{ClusterId, CopyId};
 use crate::base::time::Timestamp;
@@ -80,9 +81,11 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Whether the record shows the end of the backup, and no restore needs the snapshots.
+    /// Whether the record shows the end of its checkpoint, and no restore needs the snapshots.
     pub fn is_due(&self, record: &Volume) -> bool {
-        record.operation.as_ref() != Some(&self.operation) && !record.backups.is_being_read
+        record.operation.as_ref() != Some(&self.operation)
+            && !record.backups.is_being_read
+            && record.backups.checkpoint.is_none()
     }
 
     /// The snapshots of a volume by this writer that nothing keeps.
@@ -107,6 +110,10 @@ impl Retention {
         // An incomplete snapshot displaces no complete one. It is not deleted early either,
         // because it may only have lost its receipt.
         let mut kept = &kept(&self.rules, &complete) | &kept(&self.rules, &own);
+        kept.extend(self::kept(
+            &self.rules,
+            &in_complete_checkpoints(catalog, &complete),
+        ));
         let purposes = complete
             .iter()
             .map(|snapshot| (snapshot.time, snapshot.purpose == Some(Purpose::Command)));
@@ -126,6 +133,29 @@ impl Retention {
         });
         own
     }
+}
+
+/// Those of one volume's snapshots whose checkpoints are complete. Each volume keeps the same ones,
+/// so no checkpoint that lacks a volume displaces a part of them.
+fn in_complete_checkpoints<'a>(
+    catalog: &Catalog,
+    snapshots: &[&'a VolumeSnapshot],
+) -> Vec<&'a VolumeSnapshot> {
+    let projects = snapshots.iter().filter_map(|own| own.project.as_ref());
+    let mut complete = BTreeSet::new();
+    for stack in BTreeSet::from_iter(projects.map(|project| &project.stack)) {
+        let all = Checkpoint::all([catalog], stack, &BTreeSet::new());
+        complete.extend(
+            all.into_iter()
+                .filter(Checkpoint::is_complete)
+                .map(|it| it.id),
+        );
+    }
+    let is_in_one = |own: &&VolumeSnapshot| {
+        own.set()
+            .is_some_and(|set| complete.contains(set.id.as_str()))
+    };
+    snapshots.iter().copied().filter(is_in_one).collect()
 }
 
 /// What the rules keep of snapshots that are oldest first, and the last one of each timeline.

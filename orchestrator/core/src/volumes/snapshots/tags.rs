@@ -26,6 +26,8 @@ use crate::objects::writer::Position;
 
 /// The tag of receipts.
 pub const RECEIPT: &str = "receipt";
+/// The tag of a snapshot that has all files, but lacks data in memory or its checkpoint's instant.
+pub const FLAWED: &str = "flawed";
 const HOST_PREFIX: &str = "orchd-";
 const VOLUME: &str = "volume";
 const BACKUP: &str = "backup";
@@ -42,6 +44,8 @@ const SET: &str = "set";
 const SET_VOLUMES: &str = "set-volumes";
 const NAME: &str = "name";
 const STARTED_EMPTY: &str = "started-empty";
+/// The snapshot that the timeline was restored from.
+const PARENT: &str = "parent";
 /// A receipt has `size.VOLUME=BYTES` for each volume.
 const SIZE: &str = "size";
 const PURPOSE: &str = "purpose";
@@ -108,6 +112,7 @@ impl Listed {
             id: CopyId::parse(self.value(REAL_TIMELINE).or(self.value(TIMELINE))?).ok()?,
             began_at: Timestamp::from_nanos(self.value(TIMELINE_BEGAN)?.parse().ok()?),
             started_empty: self.has_tag(STARTED_EMPTY),
+            parent: self.value(PARENT).map(str::to_owned),
         })
     }
 
@@ -186,6 +191,7 @@ impl Upload {
             tags.push(format!("{TIMELINE}={}", timeline.id));
             tags.push(format!("{TIMELINE_BEGAN}={}", timeline.began_at.as_nanos()));
             tags.extend((timeline.origin == Origin::Empty).then(|| STARTED_EMPTY.to_owned()));
+            tags.extend(timeline.parent().map(|id| format!("{PARENT}={id}")));
         }
         if let Some(stamp) = &self.stamp {
             tags.push(format!("{PURPOSE}={}", stamp.purpose.as_str()));
@@ -216,6 +222,8 @@ pub struct SnapshotTimeline {
     pub began_at: Timestamp,
     /// Whether the volume was empty then.
     pub started_empty: bool,
+    /// The beginning of the ID of the snapshot that it was restored from, if that is known.
+    pub parent: Option<String>,
 }
 
 /// A snapshot of a volume.
@@ -237,6 +245,8 @@ pub struct VolumeSnapshot {
     pub size: Option<u64>,
     /// Whether its backup has saved all files of all its volumes.
     pub is_complete: bool,
+    /// See [`FLAWED`].
+    pub is_flawed: bool,
     /// Who has made it, and when. `None` if that was not orchd.
     pub position: Option<Position>,
     /// The writers from which its own descends.
@@ -276,6 +286,7 @@ impl VolumeSnapshot {
                 backup: backup.map(str::to_owned),
                 size: size.and_then(|text| text.parse().ok()).or(snapshot.size),
                 is_complete: backup.is_none() || receipt.is_some(),
+                is_flawed: snapshot.has_tag(FLAWED),
                 position: snapshot.position(),
                 predecessors: predecessors
                     .filter_map(|id| ClusterId::parse(id).ok())
@@ -292,8 +303,22 @@ impl VolumeSnapshot {
 
     /// Whether it belongs to a named backup of a project, which only a user deletes.
     pub fn is_named(&self) -> bool {
-        let mut sets = self.project.iter().flat_map(|project| &project.set);
-        sets.any(|set| set.name.is_some())
+        self.set().is_some_and(|set| set.name.is_some())
+    }
+
+    /// What it records about its checkpoint.
+    pub fn set(&self) -> Option<&BackupSet> {
+        self.project.as_ref()?.set.as_ref()
+    }
+
+    /// Whether it is the first backup of a volume that no restore had filled. Tasks had hardly
+    /// written anything then, unless the volume is older than its schedule.
+    pub fn is_of_beginning(&self) -> bool {
+        self.purpose == Some(Purpose::First)
+            && self
+                .timeline
+                .as_ref()
+                .is_none_or(|own| own.parent.is_none())
     }
 
     /// The deployment of its project that ran when it was made.

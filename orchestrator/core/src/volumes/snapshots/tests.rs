@@ -81,6 +81,7 @@ impl Repository {
             writer: Some(writer(line)),
             timeline,
             anchor: None,
+            since: None,
         };
         let chosen = viewpoint
             .choose(&catalog, id)
@@ -188,6 +189,7 @@ fn partial_listing_has_no_default_but_serves_an_id() {
         vec!["db002".to_owned()],
     );
     let viewpoint = Viewpoint {
+        since: None,
         volume: "db",
         writer: Some(writer(&[OWN])),
         timeline: None,

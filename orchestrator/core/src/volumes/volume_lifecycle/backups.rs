@@ -1,31 +1,23 @@
-//! Begins backups, by schedule or on request, and restores.
+//! Begins backups and restores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::new_secrets::check_backup_target;
 use super::repositories::{self, is_being_created};
-use super::{Need, Waits, busy, change, find, history, moves, operations, tracking, unreadable};
+use super::{busy, find, history, moves, operations, tracking, unreadable};
 use crate::base::ids::{CopyId, FileId, NodeId, TaskId};
 use crate::base::planted::{self, Fault};
 use crate::base::refusal::ControlError;
 use crate::base::scope::{Scope, Unit};
-use crate::base::time::Timestamp;
 use crate::objects::backups::{ProjectStamp, Purpose};
 use crate::objects::mount::Mount;
 use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
-use crate::objects::options::volumes::{BACKUP, BackupMethod, Consistency, REPOSITORY};
+use crate::objects::options::volumes::{BackupMethod, Consistency, REPOSITORY};
 use crate::objects::timetable::Timetable;
-use crate::objects::volume::BackupPlan;
-use crate::objects::{FileKind, Repository, Service, Volume};
+use crate::objects::{FileKind, Repository, Service, Stack, Volume};
 use crate::store::{State, Tx};
 use crate::volumes::volume_binding::{Group, unattended_owner, unavailability};
-
-/// A backup is late this long after its time, or at the next time if that is earlier.
-const MAX_DELAY: Duration = Duration::from_secs(6 * 3600);
-/// The share of the time that backups may freeze a task for without a warning.
-const MAX_PAUSE_PERCENT: u32 = 2;
 
 /// The secret with this name, if it describes a repository.
 pub(crate) fn find_repository(state: &State, name: &str) -> Result<FileId, String> {
@@ -49,6 +41,11 @@ fn parse_secret(state: &State, name: &str) -> Result<(FileId, Repository), Strin
 
 fn users<'a>(state: &'a State, volume: &'a Volume) -> impl Iterator<Item = &'a Arc<Service>> {
     (volume.users.iter()).filter_map(|user| state.service(&user.service))
+}
+
+/// The project of its first user that has one.
+pub(super) fn project_of<'a>(state: &'a State, volume: &'a Volume) -> Option<&'a Arc<Stack>> {
+    users(state, volume).find_map(|service| state.project_of(service))
 }
 
 /// The method of the first user with a repository, or else of the first one with other options.
@@ -77,83 +74,6 @@ pub(super) fn schedule<'a>(
     Some((text, Timetable::parse(text).ok()?))
 }
 
-fn next_time(state: &State, timetable: &Timetable, after: Timestamp) -> Option<Timestamp> {
-    timetable.after(after, &state.cluster()?.spec.options().cron_zone)
-}
-
-/// The time from which the last successful backup of a volume with a schedule is too old.
-pub fn backup_deadline(state: &State, volume: &Volume) -> Option<Timestamp> {
-    let (_, timetable) = schedule(state, volume, BACKUP)?;
-    let last = volume.backups.last.as_ref().map(|last| last.taken_at);
-    let scheduled_at = volume.backups.plan.as_ref()?.since;
-    let since = match history::restored_at(volume) {
-        Some(restored_at) => restored_at.max(scheduled_at),
-        None => last.unwrap_or(scheduled_at),
-    };
-    let due = next_time(state, &timetable, since)?;
-    let next = next_time(state, &timetable, due);
-    Some(next.map_or(due + MAX_DELAY, |next| next.min(due + MAX_DELAY)))
-}
-
-/// Says so if scheduled backups freeze a volume's tasks for too much of the time.
-pub fn pause_warning(state: &State, volume: &Volume) -> Option<String> {
-    let pause = volume.backups.pause?;
-    let (_, timetable) = schedule(state, volume, BACKUP)?;
-    let next = volume.backups.plan.as_ref()?.next_at;
-    let interval = next_time(state, &timetable, next)?.since(next);
-    (pause > interval / 100 * MAX_PAUSE_PERCENT).then(|| {
-        format!(
-            "its last backup paused its tasks for {:.1}s, over {MAX_PAUSE_PERCENT}% of the \
-             interval: back up less often, or use a file system with reflinks, such as XFS",
-            pause.as_secs_f64()
-        )
-    })
-}
-
-/// Begins a backup that is due. One that was missed, as while the node was down, is made up once.
-pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, waits: &mut Waits) {
-    let now = tx.now();
-    change(tx, name, |state, volume| {
-        volume.backups.plan = plan(state, volume, BACKUP, volume.backups.plan.as_ref(), now);
-    });
-    let Some(volume) = tx.volume(name).cloned() else {
-        return;
-    };
-    let is_due = |of: &Volume| (of.backups.plan.iter()).any(|plan| plan.next_at <= now);
-    let method = method(tx, &volume);
-    let is_ready = is_due(&volume)
-        && unreadable(tx, &volume).is_none()
-        && is_settled(tx, &Group::of(tx, [name]));
-    if is_ready && is_being_created(tx, &method.repository) {
-        waits.needs.push(Need::Repository);
-    } else if is_ready {
-        // An automatic recovery needs backups of one instant.
-        let together = companions(tx, &volume, |other| is_due(other) || other.lease.is_some());
-        let id = CopyId::from_random(tx.random());
-        let order = Order {
-            volume: &volume,
-            names: &together,
-            method,
-            purpose: Purpose::Scheduled,
-            project: None,
-        };
-        let error = begin_backup(tx, id, order).err();
-        for name in &together {
-            change(tx, name, |state, volume| {
-                volume.backups.error = error.clone().or(volume.backups.error.take());
-                let next =
-                    schedule(state, volume, BACKUP).and_then(|(_, of)| next_time(state, &of, now));
-                volume.backups.plan = (volume.backups.plan.take().zip(next))
-                    .map(|(plan, next_at)| BackupPlan { next_at, ..plan });
-            });
-        }
-    }
-    let planned = tx.volume(name).and_then(|of| of.backups.plan.as_ref());
-    if let Some(plan) = planned.filter(|plan| plan.next_at > now) {
-        waits.alarm.set(plan.next_at);
-    }
-}
-
 /// Whether a backup that begins now delays no user's request, and leaves out no volume that is just
 /// being restored or moved.
 pub(super) fn is_settled(state: &State, group: &Group) -> bool {
@@ -161,25 +81,6 @@ pub(super) fn is_settled(state: &State, group: &Group) -> bool {
     !group.has_requests()
         && !group.volumes().any(|volume| volume.is_installing())
         && operations.all(|operation| !matches!(operation.work, Work::Restore(_)))
-}
-
-/// A planned time also moves forward if it is from before the clock was set back.
-pub(super) fn plan(
-    state: &State,
-    volume: &Volume,
-    label: &str,
-    known: Option<&BackupPlan>,
-    now: Timestamp,
-) -> Option<BackupPlan> {
-    schedule(state, volume, label).and_then(|(text, timetable)| {
-        let next = next_time(state, &timetable, now)?;
-        let kept = known.filter(|plan| plan.schedule == *text);
-        Some(BackupPlan {
-            schedule: text.clone(),
-            since: known.map_or(now, |plan| plan.since),
-            next_at: kept.map_or(next, |plan| plan.next_at.min(next)),
-        })
-    })
 }
 
 /// Whether a volume's data is outside of the engine, where orchd does not read it.
@@ -241,10 +142,7 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
         return Err("it has driver options, so its data is outside of the engine".to_owned());
     }
     let secret = find_repository(tx, &method.repository)?;
-    let project = project.or_else(|| {
-        let stack = users(tx, volume).find_map(|service| tx.project_of(service))?;
-        Some(tx.project_stamp(&stack.name))
-    });
+    let project = project.or_else(|| Some(tx.project_stamp(&project_of(tx, volume)?.name)));
     let stamp = history::stamp(tx, purpose, project).ok_or("there is no cluster")?;
     let hooks = match method.consistency {
         Consistency::Hook => hooks(tx, names)?,
@@ -257,6 +155,8 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
         writer: stamp.writer.id().clone(),
         stamp: Some(stamp),
         method,
+        freeze: None,
+        missing: None,
     };
     let owner = volume.owner().ok_or("it has no node")?;
     let work = Work::Backup(backup);
@@ -478,6 +378,8 @@ pub(super) fn choice(state: &State, request: &RestoreRequest) -> Result<Snapshot
         writer: state.cluster().map(|cluster| cluster.writer()),
         anchor: volume.and_then(|volume| volume.backups.anchor.clone()),
         is_companion: false,
+        since: volume.and_then(|volume| volume.backups.since.clone()),
+        checkpoint: None,
         timeline: volume.and_then(|volume| volume.timeline().cloned()),
     })
 }

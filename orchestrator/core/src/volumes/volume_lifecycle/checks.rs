@@ -31,7 +31,9 @@ pub(super) fn advance(tx: &mut Tx<'_>, operation: &Operation, check: &Check) {
 pub(super) fn report(tx: &mut Tx<'_>, operation: &Operation, check: &Check, event: OperationEvent) {
     let (name, id, now) = (&check.subject.volume, operation.id.clone(), tx.now());
     match event {
-        OperationEvent::Done(_) | OperationEvent::Saved { .. } => return,
+        OperationEvent::Done(_) | OperationEvent::Saved { .. } | OperationEvent::Reached(_) => {
+            return;
+        }
         OperationEvent::Progress(progress) => {
             tx.put(Operation {
                 progress: Some(progress),

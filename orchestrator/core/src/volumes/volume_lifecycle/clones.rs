@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use orch_project::branch::DataSource;
+
 use super::operations::{self, CANCELED};
 use super::{Need, backups, change, clone_placement, find, tracking};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::refusal::ControlError;
-use crate::objects::cloning::{CloneOrder, Cloning};
+use crate::objects::cloning::{CheckpointName, CloneOrder, Cloning};
 use crate::objects::operation::{OperationKind, Restore, RestoreRequest, Work};
 use crate::objects::options::volumes::{CONSISTENCY, Consistency};
 use crate::objects::volume::{CopyStatus, Outcome};
@@ -58,15 +60,21 @@ pub(crate) fn clone_volume(
         source,
         labels: None,
     };
-    Ok(order(tx, vec![new], false)?.remove(&name))
+    Ok(order(tx, vec![new], None)?.remove(&name))
 }
 
-/// Orders the copies, one batch for each group of sources. Returns each volume's operation.
+/// Orders the copies, one batch for each group of sources. A branch has a `source`. Returns each
+/// volume's operation.
 pub(crate) fn order(
     tx: &mut Tx<'_>,
     mut volumes: Vec<NewVolume>,
-    is_from_backup: bool,
+    source: Option<&DataSource>,
 ) -> Result<BTreeMap<String, CopyId>, ControlError> {
+    let is_from_backup = source.is_some_and(|source| source.is_backup);
+    let checkpoint = source.and_then(|source| {
+        let (stack, name) = (source.stack.clone(), source.checkpoint.clone()?);
+        Some(CheckpointName { stack, name })
+    });
     for new in &volumes {
         check_source(tx, &new.source, is_from_backup).map_err(|reason| {
             ControlError::FailedPrecondition(format!("cannot copy {}: {reason}", new.source))
@@ -88,6 +96,7 @@ pub(crate) fn order(
                 batch: names.clone(),
                 source: new.source,
                 is_from_backup,
+                checkpoint: checkpoint.clone(),
                 labels: new.labels,
                 error: None,
             }));
@@ -147,7 +156,7 @@ pub(super) fn advance(tx: &mut Tx<'_>, name: &str) -> Option<Need> {
         .map(|source| check_source(tx, source, order.is_from_backup));
     let begun = match Result::<Vec<_>, _>::from_iter(sources) {
         Err(error) => Err(error),
-        Ok(_) if order.is_from_backup => begin_restore(tx, order.id, &targets),
+        Ok(_) if order.is_from_backup => begin_restore(tx, &order, &targets),
         Ok(sources) if sources.iter().any(is_busy) => return Some(Need::CloneSource),
         Ok(sources) => begin_clone(tx, order.id, &sources, &targets),
     };
@@ -189,7 +198,7 @@ fn begin_clone(
 
 fn begin_restore(
     tx: &mut Tx<'_>,
-    id: CopyId,
+    order: &CloneOrder,
     targets: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     let mut snapshots = BTreeMap::new();
@@ -200,6 +209,7 @@ fn begin_restore(
         };
         let mut choice = backups::choice(tx, &request)?;
         choice.is_companion = !snapshots.is_empty();
+        choice.checkpoint.clone_from(&order.checkpoint);
         snapshots.insert(name.clone(), choice);
     }
     let (group, sources) = (
@@ -216,7 +226,7 @@ fn begin_restore(
     });
     operations::begin(
         tx,
-        id,
+        order.id.clone(),
         work,
         targets.values().cloned().collect(),
         (None, &node),

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::default_repository;
+use orch_project::hint;
+
+use super::{default_repository, history};
 use crate::base::ids::ClusterId;
+use crate::objects::backups::DeploymentStamp;
 use crate::objects::repository::Location;
 use crate::store::State;
-use crate::volumes::snapshots::{Catalog, Chosen, NoChoice, Viewpoint};
+use crate::volumes::snapshots::{Catalog, Chosen, NoChoice, Viewpoint, VolumeSnapshot};
 
 /// The snapshots in the repository of a secret.
 #[derive(Debug, Clone)]
@@ -36,6 +39,7 @@ pub fn viewpoint<'a>(state: &'a State, name: &'a str) -> Viewpoint<'a> {
         writer: state.cluster().map(|cluster| cluster.writer()),
         timeline: record.and_then(|record| record.timeline()),
         anchor: record.and_then(|record| record.backups.anchor.as_ref()),
+        since: record.and_then(|record| record.backups.since.as_ref()),
     }
 }
 
@@ -123,4 +127,34 @@ pub fn pick<'a>(
         ));
     }
     Ok(taken)
+}
+
+/// The deployment that a snapshot was made under, if that is later than all that its project has
+/// run here. The data may then be migrated beyond the project's code.
+pub fn later_deployment<'a>(
+    state: &State,
+    snapshot: &'a VolumeSnapshot,
+) -> Option<&'a DeploymentStamp> {
+    let newest = state.history(&snapshot.project.as_ref()?.stack).next()?;
+    let stamp = snapshot.deployment()?;
+    (stamp.began_at > newest.meta.created_at).then_some(stamp)
+}
+
+/// Why such a snapshot is not restored for running services, and what to do.
+pub fn describe_later_deployment(stack: &str, stamp: &DeploymentStamp) -> String {
+    format!(
+        "its data is from deployment {stamp}, which is later than the code that this cluster has \
+         for {stack}: run \"{}\" and \"{}\", and then deploy the files that fit the data",
+        hint::compose(stack, "stop"),
+        hint::compose(stack, "restore")
+    )
+}
+
+/// Whether a user has removed the volume of a snapshot, and no other has its name.
+pub fn is_given_up(state: &State, snapshot: &VolumeSnapshot) -> bool {
+    let name = &snapshot.volume;
+    let is_on_disk = || state.nodes().any(|node| node.has_volume(name));
+    state.volume(name).is_none()
+        && history::was_removed(state, name, &snapshot.summary())
+        && !is_on_disk()
 }

@@ -160,7 +160,9 @@ fn save(tx: &mut Tx<'_>, volume: &Volume, waits: &mut Waits) -> Result<(), Strin
     let mut method = backups::method(tx, volume);
     // It displaces no snapshot, because the user may be trying one after the other.
     method.keep.clear();
-    if method.consistency == Consistency::Stop {
+    // Only a backup lets the choice of a restore outlive the cluster, which is worth a stop.
+    let is_restored = volume.timeline().is_some_and(|it| it.parent().is_some());
+    if method.consistency == Consistency::Stop && !is_restored {
         change(tx, &volume.name, |_, volume| skip(volume));
         return Ok(());
     }
@@ -216,11 +218,14 @@ pub(super) fn surveyed(state: &State, volume: &mut Volume, earlier: Option<Found
         }
         Some(Origin::Restored { .. }) | None => false,
     });
+    let is_removed = |snapshot: &FoundSnapshot| {
+        first.is_new_volume && history::was_removed(state, &volume.name, snapshot)
+    };
+    let lacked = lacked.filter(|snapshot| !is_removed(snapshot));
     // A backup of the empty volume would become the one that a restore takes.
     let would_hide_backup = later.is_some() || (lacked.is_some() && last_backup(volume).is_none());
     if std::mem::take(&mut first.is_new_volume) {
-        volume.backups.passed_over =
-            lacked.filter(|snapshot| !history::was_removed(state, &volume.name, snapshot));
+        volume.backups.passed_over = lacked;
     }
     volume.backups.passed_over = later.or(volume.backups.passed_over.take());
     first.step = match first.is_scheduled && !first.is_saved && !would_hide_backup {
@@ -277,21 +282,9 @@ pub fn describe_passed_over(state: &State, volume: &Volume) -> Option<String> {
         .users
         .iter()
         .find_map(|user| state.service(&user.service))?;
-    // Otherwise the flag would also take back a volume that has its data.
-    let group = Group::of(state, [&volume.name]);
-    let mut others = group
-        .volumes()
-        .filter(|other| other.name != volume.name)
-        .peekable();
-    let lack_all = others.peek().is_some()
-        && others.all(|other| {
-            let is_unchecked = other.backups.first.iter().any(|first| first.is_new_volume);
-            is_unchecked || other.backups.passed_over.is_some()
-        });
-    let flag = if lack_all { "--together " } else { "" };
     Some(format!(
         "its repository has other data, from {}: bring that back with \"orchctl volume restore \
-         {flag}--snapshot {id:.8} {}\", or continue without it with \"orchctl volume \
+         --snapshot {id:.8} {}\", or continue without it with \"orchctl volume \
          accept {}\"",
         time.to_utc_text(),
         volume.name,

@@ -19,7 +19,7 @@ use crate::volumes::volume_binding::Group;
 const MAX_REMOVED_VOLUMES: usize = 256;
 
 /// The present point in the cluster's history.
-fn position(state: &State) -> Option<Position> {
+pub(super) fn position(state: &State) -> Option<Position> {
     let writer = state.cluster()?.writer();
     Some(Position {
         writer: writer.id().clone(),
@@ -73,7 +73,7 @@ pub(super) fn saved(
         taken_at: operation.meta.created_at,
         timeline,
     });
-    if method.keep.is_empty() {
+    if method.keep.is_empty() && operation.purpose() != Some(Purpose::Scheduled) {
         record.retention_error = None;
     }
     if method.repository != *repository {
@@ -135,7 +135,6 @@ pub(super) fn restored(
     // Only a new backup lets a user's choice of an older snapshot outlive the cluster's state.
     let timeline = volume.timeline().map(|timeline| timeline.id.clone());
     if let Some((first, timeline)) = volume.backups.first.as_mut().zip(timeline)
-        && first.is_scheduled
         && fetched.is_some_and(|fetched| !fetched.is_default)
     {
         (first.timeline, first.step, first.failures) = (timeline, FirstStep::Save, 0);

@@ -5,7 +5,8 @@
 //! | `tracking` | which volumes have a record, their users and their first node |
 //! | `rebuild` | corrects a record by the copies that nodes report |
 //! | `moves` | when a move begins, and where it goes |
-//! | `backups` | when a backup begins, and what a restore fetches |
+//! | `backups`, `timing` | how a backup begins, and what a restore fetches; when a backup is due |
+//! | `coverage`, `checkpoints` | which data a project has; its backups from one instant |
 //! | `clones`, `clone_placement` | new volumes with the data of others, and their node |
 //! | `first_backup` | the check of a new repository, and the backup that follows it |
 //! | `verification`, `checks` | when a snapshot is read back; the operations of these two |
@@ -29,11 +30,13 @@
 mod adoption;
 mod automatic;
 mod backups;
+pub(crate) mod checkpoints;
 mod checks;
 mod clone_placement;
 pub(crate) mod clones;
 mod conditions;
 mod copies;
+pub(crate) mod coverage;
 pub mod defaults;
 mod eligibility;
 mod first_backup;
@@ -51,6 +54,7 @@ pub mod recovery_plan;
 mod repositories;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod tracking;
 mod users;
 mod verification;
@@ -58,7 +62,7 @@ mod warnings;
 
 pub use crate::objects::operation::RestoreRequest;
 pub(crate) use backups::find_repository;
-pub use backups::{backup_deadline, pause_warning, read_repository};
+pub use backups::read_repository;
 pub(crate) use eligibility::last_backup;
 pub use eligibility::recovery_gap;
 pub(crate) use first_backup::accept_without_backup;
@@ -70,6 +74,7 @@ pub(crate) use operations::{abort_stuck, other_user};
 pub(crate) use queue::{begin, cancel, enqueue, withdraw_unrequested_backups};
 pub(crate) use rebuild::distrust_records;
 pub use repositories::{default_repository, named_repositories};
+pub use timing::{backup_deadline, pause_warning};
 pub(crate) use tracking::{ensure_record, obstacle, track, track_first_writes};
 pub use users::users_by_volume;
 pub use verification::running_verification;
@@ -92,7 +97,7 @@ use crate::volumes::volume_binding::Group;
 pub(crate) enum Need {
     /// A node with room for its tasks and for another move.
     Target,
-    /// The end of the operation that creates its repository.
+    /// The end of the operation that creates its repository, or of other checkpoints on its node.
     Repository,
     /// The end of the operations on the volume that it is copied from.
     CloneSource,
@@ -143,7 +148,7 @@ pub(crate) fn run(
         }
         if clockwork == Clockwork::Runs {
             first_backup::follow(tx, &name, &mut waits);
-            backups::follow_schedule(tx, &name, &mut waits);
+            timing::follow_schedule(tx, &name, &mut waits);
             verification::follow_schedule(tx, &name, &mut waits.alarm);
             copies::expire(tx, &name, &mut waits.alarm);
         }

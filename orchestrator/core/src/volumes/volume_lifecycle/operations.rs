@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::conditions::{has_stopped, node_fault, outage_behind_job, task_fault};
-use super::{change, checks, eligibility, first_backup, history, leases, recovery, repositories};
+use super::{
+    change, checkpoints, checks, eligibility, first_backup, history, leases, recovery, repositories,
+};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::planted::{self, Fault};
 use crate::objects::backups::Purpose;
@@ -110,6 +112,9 @@ pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
             checks::advance(tx, &operation, check);
             continue;
         }
+        if operation.freeze().is_some() {
+            checkpoints::coordinate(tx, &operation);
+        }
         let group = Group::of(tx, &operation.volumes);
         let tasks: Vec<Arc<Task>> = group.tasks(tx).into_iter().cloned().collect();
         let is_free = !volume_binding::awaits_lease(tx, &operation);
@@ -172,7 +177,15 @@ pub(super) fn report(
             snapshots,
             message,
             pause,
-        } => saved(tx, &operation, &snapshots, &message, pause),
+            flaw,
+        } => {
+            let result = match flaw {
+                None => Ok(message),
+                Some(flaw) => Err(format!("{message}, but {flaw}")),
+            };
+            saved(tx, &operation, &snapshots, result, pause);
+        }
+        OperationEvent::Reached(step) => checkpoints::report(tx, &operation, step),
         OperationEvent::Done(progress) => {
             operation.progress = Some(progress);
             match (phase, operation.kind()) {
@@ -264,18 +277,21 @@ fn saved(
     tx: &mut Tx<'_>,
     operation: &Operation,
     snapshots: &BTreeMap<String, String>,
-    message: &str,
+    result: Result<String, String>,
     pause: Option<Duration>,
 ) {
-    if operation.kind() != OperationKind::Backup {
+    let Some(backup) = operation.backup() else {
         return;
-    }
+    };
+    let problem = result.clone().err().or(backup.missing.clone());
     repositories::remember(tx, operation);
     let state = State::clone(tx);
-    end(tx, operation, Ok(message.to_owned()), |volume| {
+    end(tx, operation, result, |volume| {
         if let Some(id) = snapshots.get(&volume.name) {
             history::saved(&state, volume, operation, id, pause);
         }
+        volume.backups.checkpoint = operation.checkpoint().map(|set| set.id.clone());
+        volume.backups.error = problem.clone().or(volume.backups.error.take());
     });
 }
 
@@ -291,7 +307,27 @@ pub(super) fn withdraw(tx: &mut Tx<'_>, operation: &Operation) {
             }
         });
     }
+    remove(tx, operation);
+}
+
+/// The other backups of its checkpoint, and their retention, may have been waiting for it.
+fn remove(tx: &mut Tx<'_>, operation: &Operation) {
     tx.remove(ObjectKey::Operation(operation.id.clone()));
+    checkpoints::coordinate(tx, operation);
+    let Some(set) = operation.checkpoint() else {
+        return;
+    };
+    let is_waiting = |it: &&Arc<Volume>| it.backups.checkpoint.as_ref() == Some(&set.id);
+    if checkpoints::operations(tx, set.id.as_str())
+        .next()
+        .is_none()
+    {
+        for volume in Vec::from_iter(tx.volumes().filter(is_waiting).cloned()) {
+            change(tx, &volume.name, |_, volume| {
+                volume.backups.checkpoint = None
+            });
+        }
+    }
 }
 
 /// Why an operation is aborted.
@@ -368,7 +404,7 @@ fn end(
             }
         });
     }
-    tx.remove(ObjectKey::Operation(operation.id.clone()));
+    remove(tx, operation);
 }
 
 /// Ends all operations without an order to any node, because they may have ended in any way.

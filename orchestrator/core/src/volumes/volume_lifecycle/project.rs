@@ -6,11 +6,10 @@ use std::sync::Arc;
 use super::conditions::{has_stopped, node_fault};
 use super::queue::withdraw_unrequested_backups;
 use super::repositories::is_being_created;
-use super::{backups, busy, default_repository, find, history, operations, unreadable};
+use super::{backups, busy, checkpoints, default_repository, find, history, operations};
 use crate::base::ids::{CopyId, PlanId};
 use crate::objects::backups::{ProjectStamp, Purpose};
 use crate::objects::operation::{Phase, Restore, RestoreRequest, Work};
-use crate::objects::options::volumes::Consistency;
 use crate::objects::volume::CopyStatus;
 use crate::objects::{Operation, Volume};
 use crate::store::{State, Tx};
@@ -26,55 +25,39 @@ pub(crate) fn fault(state: &State, volume: &Volume) -> Option<String> {
     Some(format!("volume {}: {}", volume.name, reason?))
 }
 
-/// Begins the backup of a volume, with those of its group that are `wanted` too. Returns `None`
-/// while something else goes first.
+/// Begins the backups of those of these volumes for which nothing else goes first. Those that share
+/// the freeze begin all at once. Returns the operation of each, or why it has none.
 pub(crate) fn save(
     tx: &mut Tx<'_>,
-    name: &String,
-    wanted: &BTreeSet<String>,
+    names: &BTreeSet<String>,
     stamp: &ProjectStamp,
-) -> Result<Option<Arc<Operation>>, String> {
-    let volume = find(tx, name).map_err(|error| error.to_string())?;
-    let group = Group::of(tx, [name]);
-    let mut members = group.volumes().filter(|of| wanted.contains(&of.name));
-    if let Some(fault) = members.clone().find_map(|member| fault(tx, member)) {
-        return Err(fault);
+) -> BTreeMap<String, Result<CopyId, String>> {
+    let volumes = names.iter().filter_map(|name| tx.volume(name));
+    let (paused, others): (Vec<_>, Vec<_>) = volumes.partition(|it| checkpoints::pauses(tx, it));
+    let name = |volume: &&Arc<Volume>| volume.name.clone();
+    let mut free = BTreeSet::from_iter(paused.iter().map(name));
+    if !paused.iter().all(|it| is_free(tx, it)) || !checkpoints::has_room(tx, &free) {
+        free.clear();
     }
-    let mut method = backups::method(tx, &volume);
-    method.repository = default_repository(tx, &volume).ok_or("it has no repository")?;
+    free.extend(others.iter().filter(|it| is_free(tx, it)).map(name));
+    for name in &free {
+        withdraw_unrequested_backups(tx, name);
+    }
+    checkpoints::begin(tx, &free, stamp, Purpose::Command)
+}
+
+fn is_free(state: &State, volume: &Volume) -> bool {
+    let group = Group::of(state, [&volume.name]);
     let gives_way = |operation: &Arc<Operation>| {
         matches!(
             operation.purpose(),
             Some(Purpose::First | Purpose::Scheduled)
         )
     };
-    if is_being_created(tx, &method.repository)
-        || group.has_requests()
-        || !operations::of_group(tx, &group).iter().all(gives_way)
-        || members.any(|member| member.current.is_some() && !member.is_present())
-    {
-        return Ok(None);
-    }
-    withdraw_unrequested_backups(tx, name);
-    let volume = find(tx, name).map_err(|error| error.to_string())?;
-    if let Some(reason) = unreadable(tx, &volume) {
-        return Err(reason);
-    }
-    let names = backups::companions(tx, &volume, |other| wanted.contains(&other.name));
-    // A stopped or sleeping service runs no hook, and may start while restic reads its files.
-    if method.consistency == Consistency::Hook && backups::hooks(tx, &names).is_err() {
-        method.consistency = Consistency::Pause;
-    }
-    let order = backups::Order {
-        volume: &volume,
-        names: &names,
-        method,
-        purpose: Purpose::Command,
-        project: Some(stamp.clone()),
-    };
-    let id = CopyId::from_random(tx.random());
-    backups::begin_backup(tx, id.clone(), order)?;
-    Ok(tx.operation(&id).cloned())
+    !default_repository(state, volume).is_some_and(|secret| is_being_created(state, &secret))
+        && !group.has_requests()
+        && operations::of_group(state, &group).iter().all(gives_way)
+        && (volume.current.is_none() || volume.is_present())
 }
 
 /// Begins a restore for each group of these volumes. They go no further than `Prepared` by

@@ -69,6 +69,7 @@ impl<'a> Plan<'a> {
             plan.take(name, defaults::pick(state, repositories, name, writer));
         }
         plan.align(state);
+        plan.spare_later_data(state);
         let times = plan
             .picks
             .iter()
@@ -90,6 +91,26 @@ impl<'a> Plan<'a> {
             Ok(pick) => drop(self.picks.insert(name.to_owned(), pick)),
             Err(NoChoice::Doubt(reason)) => drop(self.doubts.insert(name.to_owned(), reason)),
             Err(NoChoice::Missing(_)) => {}
+        }
+    }
+
+    /// Leaves a project's mounted volumes to the user if it has data from a deployment that the
+    /// state lacks. That deployment may also have begun other anonymous volumes.
+    fn spare_later_data(&mut self, state: &State) {
+        let mut later = BTreeMap::new();
+        for snapshot in self.picks.values().map(|pick| pick.chosen.snapshot) {
+            let stamp = defaults::later_deployment(state, snapshot);
+            later.extend(snapshot.project.iter().map(|it| &it.stack).zip(stamp));
+        }
+        for (stack, stamp) in later {
+            let services = state.stack_services(stack);
+            for volume in services.flat_map(|service| state.volumes_of(&service.id)) {
+                if self.picks.contains_key(&volume.name) {
+                    let reason = defaults::describe_later_deployment(stack, stamp);
+                    let doubt = format!("volume {}: {reason}", volume.name);
+                    self.take(&volume.name, Err(NoChoice::Doubt(doubt)));
+                }
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{change, names, rebuild};
+use super::{change, history, names, rebuild};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::scope::{Scope, Unit};
 use crate::base::time::Timestamp;
@@ -145,10 +145,10 @@ pub(super) fn add_user(tx: &mut Tx<'_>, service: &Service) {
 
 /// A volume that is younger than a restored cluster's state is on a node that has yet to report.
 fn new_record(state: &State, name: String) -> Volume {
-    Volume {
-        is_unverified: volume_binding::awaited_nodes(state).next().is_some(),
-        ..Volume::named(name)
-    }
+    let mut volume = Volume::named(name);
+    volume.is_unverified = volume_binding::awaited_nodes(state).next().is_some();
+    volume.backups.since = history::position(state);
+    volume
 }
 
 /// Replicas that spread over nodes with one volume name have a volume each. Only a label of their

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::{backups, change, checks, find, operations};
+use super::{backups, change, checks, find, operations, timing};
 use crate::base::alarm::Alarm;
 use crate::base::ids::CopyId;
 use crate::base::refusal::ControlError;
@@ -57,7 +57,7 @@ pub(super) fn follow_schedule(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm)
     let now = tx.now();
     change(tx, name, |state, volume| {
         let known = volume.backups.verification_plan.as_ref();
-        volume.backups.verification_plan = backups::plan(state, volume, VERIFY, known, now);
+        volume.backups.verification_plan = timing::plan(state, volume, VERIFY, known, now);
     });
     let Some(volume) = tx.volume(name).cloned() else {
         return;

@@ -9,19 +9,20 @@ use anyhow::{Context as _, Result, anyhow};
 use orch_core::base::ids::{CopyId, FileId};
 use orch_core::base::time::Timestamp;
 use orch_core::objects::Repository;
+use orch_core::objects::backups::Purpose;
 use orch_core::objects::disk::StagingSource;
 use orch_core::objects::operation::{Backup, OperationEvent, Phase, Progress, Restore};
 use orch_core::objects::options::volumes::Consistency;
-use orch_core::volumes::snapshots::{self, Retention, Upload, VolumeSnapshot};
+use orch_core::volumes::snapshots::{self, FLAWED, Retention, Upload, VolumeSnapshot};
 use orch_units::decimal_size;
 use orchd_trust::durable;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::check::catalog;
-use super::freeze::Pause;
+use super::instant::Captured;
 use super::restic::{Deletions, Failure, IfMissing, NewSnapshot, Restic, Tree};
 use super::retention::Target;
-use crate::volumes::layout::{Description, MARKER, sync_file_system};
+use crate::volumes::layout::{Description, MARKER};
 use crate::volumes::transfer::copier::Copier;
 use crate::volumes::worker::{Worker, guard_disk};
 use crate::volumes::{Layout, on_disk};
@@ -30,58 +31,53 @@ const RECEIPT_TEXT: &str = "orchd writes a receipt when all snapshots with the s
                             are complete. Delete it only with them.\n";
 const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-fn too_long(limit: Duration) -> anyhow::Error {
-    anyhow!(
-        "the tasks have resumed, because the copy was not complete within {limit:?}: raise \
-         orch.volumes.backup.max-pause, or use orch.volumes.consistency=hook"
-    )
-}
-
-/// The local copies of a backup. It has none if restic reads the live files.
-#[derive(Default)]
-pub(crate) struct Captured {
-    /// Also empty after a restart of orchd.
-    pub copiers: Vec<Copier>,
-    /// How long the containers were frozen.
-    pub pause: Option<Duration>,
+fn is_missing(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Failure::NoRepository(_)))
 }
 
 impl Worker {
     pub(crate) async fn back_up(&self, backup: &Backup) -> Result<()> {
         let waiting = || "waiting for other backups".to_owned();
-        let _job = self
-            .with_progress(waiting, self.volumes.jobs.backups.acquire())
-            .await?;
+        // The leader limits the checkpoints, whose backups would wait for each other here.
+        let queue = || self.with_progress(waiting, self.volumes.jobs.backups.acquire());
+        let _job = match backup.freeze {
+            None => Some(queue().await?),
+            Some(_) => None,
+        };
         let repository = self.repository(&backup.secret)?;
-        let restic = self.open_for_backup(backup, repository.clone()).await?;
-        let method = &backup.method;
+        // Another backup of its freeze may be creating the repository.
+        let restic = match self.open_for_backup(backup, repository.clone()).await {
+            Err(error) if backup.freeze.is_some() && is_missing(&error) => None,
+            opened => Some(opened?),
+        };
         let is_resumed = self.phase() == Phase::Uploading;
-        let Captured { copiers, pause } = self.capture(backup).await?;
+        let captured = self.capture(backup).await?;
         let written_at = Instant::now().into_std();
         let captured_at = match is_resumed {
             true => self.operation.meta.created_at,
             false => SystemTime::now().into(),
         };
-        let snapshots = self.upload(&restic, backup, &copiers, captured_at).await?;
+        let _upload = match backup.freeze {
+            None => None,
+            Some(_) => Some(queue().await?),
+        };
+        let restic = match restic {
+            Some(restic) => restic,
+            None => self.open_for_backup(backup, repository.clone()).await?,
+        };
+        let snapshots = self.upload(&restic, backup, &captured, captured_at).await?;
+        let Captured {
+            copiers,
+            pause,
+            flaw,
+        } = captured;
         // Both are in the order of the volumes' names.
         for (copier, (name, snapshot)) in copiers.into_iter().zip(&snapshots) {
             if let Some(capture) = copier.into_capture(snapshot.clone(), written_at) {
                 self.volumes.keep_capture(name.clone(), capture).await?;
             }
         }
-        let target = Target {
-            repository,
-            writer: backup.writer.clone(),
-        };
-        for (name, snapshot) in &snapshots {
-            let retention = Retention {
-                operation: self.operation.id.clone(),
-                rules: method.keep.clone(),
-                latest: snapshot.clone(),
-                now: captured_at.min(self.operation.meta.created_at),
-            };
-            self.volumes.retention.request(name, &target, retention);
-        }
+        self.request_upkeep(backup, repository, &snapshots, captured_at);
         let saved = snapshots
             .iter()
             .map(|(name, id)| format!("{name} as snapshot {id:.8}"));
@@ -92,9 +88,38 @@ impl Worker {
             snapshots,
             message,
             pause,
+            flaw,
         };
         self.report(self.phase(), event).await;
         Ok(())
+    }
+
+    fn request_upkeep(
+        &self,
+        backup: &Backup,
+        repository: Repository,
+        snapshots: &BTreeMap<String, String>,
+        captured_at: Timestamp,
+    ) {
+        let target = Target {
+            repository,
+            writer: backup.writer.clone(),
+        };
+        let (queue, rules) = (&self.volumes.retention, &backup.method.keep);
+        for (name, snapshot) in snapshots {
+            let retention = Retention {
+                operation: self.operation.id.clone(),
+                rules: rules.clone(),
+                latest: snapshot.clone(),
+                now: captured_at.min(self.operation.meta.created_at),
+            };
+            // A schedule without rules still has its repository checked.
+            if rules.is_empty() && self.operation.purpose() != Some(Purpose::Scheduled) {
+                queue.withdraw(name, &target);
+            } else {
+                queue.request(name, &target, retention);
+            }
+        }
     }
 
     async fn capture(&self, backup: &Backup) -> Result<Captured> {
@@ -118,7 +143,7 @@ impl Worker {
         &self,
         restic: &Restic,
         backup: &Backup,
-        copiers: &[Copier],
+        captured: &Captured,
         captured_at: Timestamp,
     ) -> Result<BTreeMap<String, String>> {
         let upload = Upload {
@@ -138,11 +163,13 @@ impl Worker {
                 }
             };
             let record = self.volumes.assignment().volumes.get(name).cloned();
-            let copier = copiers.iter().find(|copier| copier.name() == name);
+            let copier = captured.copiers.iter().find(|copier| copier.name() == name);
+            let mut tags = upload.tags(name, record.as_ref().and_then(|record| record.timeline()));
+            tags.extend(captured.flaw.as_ref().map(|_| FLAWED.to_owned()));
             let snapshot = NewSnapshot {
                 tree: Tree::Volume(copy),
                 host: host.clone(),
-                tags: upload.tags(name, record.as_ref().and_then(|record| record.timeline())),
+                tags,
                 time: captured_at,
                 deletions,
                 parent: copier.and_then(Copier::parent),
@@ -211,47 +238,6 @@ impl Worker {
         })
     }
 
-    /// Completes a local copy while every container with one of the volumes is frozen.
-    pub(crate) async fn copy_paused(&self, limit: Duration) -> Result<Captured> {
-        let (mut copiers, ..) = self.pre_copy(true).await?;
-        let (names, mut permits) = (&self.operation.copied_volumes(), Vec::new());
-        for name in names {
-            permits.push(self.volumes.locks.acquire(name.clone()).await?);
-        }
-        let began = Instant::now();
-        loop {
-            let left = limit.saturating_sub(began.elapsed());
-            let finishing = self.pass(&mut copiers, "final pass", true);
-            match self.volumes.while_frozen(names, left, finishing).await? {
-                Pause::Held => break,
-                Pause::Disturbed => {
-                    tracing::info!(?names, "a pause was disturbed, and is repeated")
-                }
-                Pause::Expired => return Err(too_long(limit)),
-            }
-        }
-        let pause = Some(began.elapsed());
-        Ok(Captured { copiers, pause })
-    }
-
-    async fn copy_stopped(&self, limit: Duration) -> Result<Captured> {
-        let mut captured = Captured::default();
-        if self.phase() < Phase::Uploading {
-            let (mut copiers, _) = self.copy_until_stopped(true).await?;
-            let finished = timeout(limit, self.pass(&mut copiers, "final pass", true)).await;
-            finished.map_err(|_| too_long(limit))??;
-            for copier in &copiers {
-                // The upload continues from this copy even after a power loss.
-                let root = copier.layout().root().to_owned();
-                on_disk(move || sync_file_system(&root)).await?;
-            }
-            self.done(Phase::Finishing, String::new(), None).await?;
-            self.reach(Phase::Uploading).await;
-            captured.copiers = copiers;
-        }
-        Ok(captured)
-    }
-
     pub(crate) async fn restore(&self, restore: &Restore) -> Result<()> {
         if self.phase() == Phase::Preparing {
             self.fetch_all(restore).await?;
@@ -281,7 +267,16 @@ impl Worker {
         self.refuse_other_users().await?;
         let (mut restics, mut catalogs) = (BTreeMap::new(), BTreeMap::new());
         for secret in BTreeSet::from_iter(self.operation.secrets()) {
-            let restic = Restic::new(&self.volumes.options, self.repository(secret)?).await?;
+            let mut restic = Restic::new(&self.volumes.options, self.repository(secret)?).await?;
+            // A drill must fail if a node without this cache could not read the backup.
+            if self
+                .operation
+                .volumes
+                .iter()
+                .any(|name| self.clone_order(name).is_some())
+            {
+                restic = restic.without_cache();
+            }
             let opening = || "opening the repository".to_owned();
             catalogs.insert(
                 secret.clone(),

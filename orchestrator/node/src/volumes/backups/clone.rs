@@ -47,7 +47,8 @@ impl Worker {
             self.seal(layout).await?;
         }
         let pause = captured.pause.unwrap_or_default().as_secs_f64();
-        let message = format!("{}, with a pause of {pause:.1}s", results.join(", "));
+        let mut message = format!("{}, with a pause of {pause:.1}s", results.join(", "));
+        message.extend(captured.flaw.map(|flaw| format!(", but {flaw}")));
         self.done(Phase::Preparing, message, None).await
     }
 

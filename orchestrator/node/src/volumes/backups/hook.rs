@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use orch_core::objects::operation::Backup;
-use orch_core::tasks::agent::container_name;
+use orch_core::objects::options::volumes::CONSISTENCY;
+use orch_core::tasks::agent::{container_name, redis};
 use tokio::fs;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,7 @@ use crate::volumes::worker::Worker;
 use crate::volumes::{Volumes, sandbox};
 
 const HOOK_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+const SAVE_TIMEOUT: Duration = Duration::from_mins(30);
 /// How long the engine has to report the end of a stopped hook, before orchd looks for it again.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const TOKEN_VARIABLE: &str = "ORCH_BACKUP_HOOK";
@@ -39,7 +41,11 @@ impl Worker {
             let task = assignment.tasks.iter().find(|task| task.id == *id);
             let name = task.and_then(|task| container_name(task));
             let name = name.context("the task for the hook has ended")?;
-            let ended = timeout(HOOK_TIMEOUT, self.run_hook(name, command.clone())).await;
+            let ended = timeout(
+                HOOK_TIMEOUT,
+                self.run_hook(name, command.clone(), Vec::new()),
+            )
+            .await;
             let (code, output) = ended
                 .context("the hook has not ended")?
                 .context("cannot run the hook")?;
@@ -54,7 +60,37 @@ impl Worker {
         Ok(())
     }
 
-    async fn run_hook(&self, container: String, command: String) -> Result<(i64, String)> {
+    /// Has each Redis on the volumes write its keys. Returns why one has not.
+    pub(crate) async fn save_memory(&self) -> Option<String> {
+        let (assignment, volumes) = (self.volumes.assignment(), self.operation.copied_volumes());
+        let mut flaw = None;
+        for task in assignment.tasks.iter().filter(|task| task.is_active()) {
+            let environment = redis::environment(&task.spec.container);
+            if let Some((name, environment)) = container_name(task).zip(environment)
+                && !task.local_volumes().is_disjoint(&volumes)
+            {
+                let saving = self.run_hook(name.clone(), redis::SAVE.to_owned(), environment);
+                let cause = match timeout(SAVE_TIMEOUT, saving).await {
+                    Ok(Ok((0, _))) => continue,
+                    Ok(Ok((_, output))) => sandbox::summary(output.trim()),
+                    Ok(Err(error)) => format!("{error:#}"),
+                    Err(_) => format!("it has not ended within {SAVE_TIMEOUT:?}"),
+                };
+                flaw = Some(format!(
+                    "Redis in {name} has not saved its latest keys ({cause}): give it \
+                     \"--appendonly yes\", or the label {CONSISTENCY}=stop"
+                ));
+            }
+        }
+        flaw
+    }
+
+    async fn run_hook(
+        &self,
+        container: String,
+        command: String,
+        environment: Vec<String>,
+    ) -> Result<(i64, String)> {
         let volumes = self.volumes.clone();
         let waiting = async {
             let permit = volumes.hooks.acquire(container.clone()).await?;
@@ -67,7 +103,9 @@ impl Worker {
         let _cancel = canceled.clone().drop_guard();
         let running = tokio::spawn(async move {
             let _permit = permit;
-            volumes.supervise_hook(&container, &command, canceled).await
+            volumes
+                .supervise_hook(&container, &command, &environment, canceled)
+                .await
         });
         self.with_progress(|| "running the hook".to_owned(), running)
             .await?
@@ -79,6 +117,7 @@ impl Volumes {
         &self,
         container: &str,
         command: &str,
+        environment: &[String],
         canceled: CancellationToken,
     ) -> Result<(i64, String)> {
         let token = format!("{TOKEN_VARIABLE}={:032x}", rand::random::<u128>());
@@ -86,7 +125,11 @@ impl Volumes {
         fs::create_dir_all(self.hook_directory()).await?;
         fs::write(&record, &token).await?;
         let arguments = vec!["/bin/sh", "-c", WRAPPER, "sh", command];
-        let mut running = pin!(self.engine.exec(container, arguments, vec![&token]));
+        let environment = environment.iter().chain([&token]).map(String::as_str);
+        let mut running = pin!(
+            self.engine
+                .exec(container, arguments, environment.collect())
+        );
         let error = tokio::select! {
             ended = &mut running => match ended {
                 Ok(ended) => {

@@ -6,6 +6,7 @@ pub(super) mod check;
 pub(super) mod clone;
 pub(super) mod freeze;
 pub(super) mod hook;
+mod instant;
 pub(super) mod jobs;
 pub(super) mod mirror;
 pub mod restic;

@@ -1,4 +1,4 @@
-//! Deletes old snapshots after backups.
+//! Deletes old snapshots after backups, and checks each repository once a day.
 //!
 //! That needs the repository's exclusive lock, which any backup denies, and can take hours. It is
 //! therefore no part of the operation, and holds up no move. If orchd restarts, the next backup
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use orch_core::base::ids::ClusterId;
 use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Repository;
@@ -55,25 +55,28 @@ pub(crate) struct Queue {
     added: Notify,
     /// When this process last pruned each repository.
     pruned_at: Mutex<BTreeMap<Location, Instant>>,
+    /// When it last found each one intact.
+    checked_at: tokio::sync::Mutex<BTreeMap<Location, Instant>>,
 }
 
 impl Queue {
-    /// Replaces a volume's request. Without rules, it only withdraws that for the same repository.
+    /// Replaces a volume's request.
     pub(crate) fn request(&self, volume: &str, target: &Target, retention: Retention) {
         let (mut requests, now) = (self.requests(), Instant::now());
-        if retention.rules.is_empty() {
-            requests.retain(|name, request| name != volume || request.target != *target);
-        } else {
-            let earlier = requests.remove(volume);
-            let request = Request {
-                target: target.clone(),
-                retention,
-                made_at: now,
-                overdue_at: earlier.map_or(Some(now + LOCK_TIMEOUT), |earlier| earlier.overdue_at),
-            };
-            requests.insert(volume.to_owned(), request);
-            self.added.notify_one();
-        }
+        let earlier = requests.remove(volume);
+        let request = Request {
+            target: target.clone(),
+            retention,
+            made_at: now,
+            overdue_at: earlier.map_or(Some(now + LOCK_TIMEOUT), |earlier| earlier.overdue_at),
+        };
+        requests.insert(volume.to_owned(), request);
+        self.added.notify_one();
+    }
+
+    /// Drops a volume's request for this repository.
+    pub(crate) fn withdraw(&self, volume: &str, target: &Target) {
+        (self.requests()).retain(|name, request| name != volume || request.target != *target);
     }
 
     fn requests(&self) -> MutexGuard<'_, BTreeMap<String, Request>> {
@@ -211,6 +214,25 @@ impl Volumes {
         }
     }
 
+    /// A damaged repository is checked after each backup, and nothing is deleted from it.
+    async fn check_daily(&self, restic: &Restic, location: Location) -> Result<()> {
+        let (mut checked_at, now) = (self.retention.checked_at.lock().await, Instant::now());
+        if checked_at
+            .get(&location)
+            .is_some_and(|at| now < *at + PRUNE_INTERVAL)
+        {
+            return Ok(());
+        }
+        // Another node may have written or pruned during the first attempt.
+        if restic.check().await.is_err() {
+            let advice = "the repository fails its check, so backups may not be restorable: run \
+                          \"restic check\", and follow its advice";
+            restic.check().await.context(advice)?;
+        }
+        checked_at.insert(location, now);
+        Ok(())
+    }
+
     async fn delete_expired(
         &self,
         target: &Target,
@@ -218,6 +240,8 @@ impl Volumes {
         unused: UnusedData,
     ) -> Result<()> {
         let restic = Restic::new(&self.options, target.repository.clone()).await?;
+        self.check_daily(&restic, target.repository.location())
+            .await?;
         let catalog = Catalog::new(&restic.snapshots(&[]).await?, Vec::new());
         let (assignment, mut doomed) = (self.assignment(), Vec::new());
         for (name, retention) in due {
@@ -273,7 +297,7 @@ mod tests {
         for name in ["big", "small", "unruled"] {
             queue.request(name, &target, with(&rules));
         }
-        queue.request("unruled", &target, with(&Rules::new()));
+        queue.withdraw("unruled", &target);
         let (now, waiting) = (Instant::now(), || {
             Vec::from_iter(queue.waiting(&target).into_keys())
         });

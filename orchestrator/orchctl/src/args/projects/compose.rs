@@ -196,9 +196,9 @@ pub struct ComposeUp {
     /// Publish on automatic ports, or not at all; stays until "file" is given
     #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "file"])]
     pub ports: Option<String>,
-    /// Fill new volumes with the data of a stack, or with its last backup; stays until "off" is
-    /// given
-    #[arg(long, value_name = "STACK[@backup]", value_parser = data_from)]
+    /// Fill new volumes with the data of a stack, with its last backup (@backup) or with a named
+    /// one; stays until "off" is given
+    #[arg(long, value_name = "STACK[@NAME]", value_parser = data_from)]
     pub data_from: Option<DataFrom>,
     /// Whether a project with copied data may connect outside of itself; stays [default: closed]
     #[arg(long, value_name = "open|closed")]

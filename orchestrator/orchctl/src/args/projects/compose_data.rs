@@ -21,7 +21,7 @@ fn backup_name(text: &str) -> Result<String, String> {
 /// The commands for the backups that a project has.
 #[derive(Debug, Subcommand)]
 pub enum BackupsCommand {
-    /// List the project's backups
+    /// List the project's backups, and the data that restores have replaced
     #[command(alias = "list")]
     Ls {
         /// Read the repository of this secret [default: those of the project]
@@ -56,7 +56,8 @@ pub struct ComposeRestore {
     /// "2026-03-01 14:00"
     #[arg(long, value_name = "TIME", conflicts_with = "backup")]
     pub at: Option<String>,
-    /// Return to the data and the deployment that the last restore has replaced
+    /// Return to the data and the deployment that the last restore has replaced; repeat it to go
+    /// further back
     #[arg(long, conflicts_with_all = ["backup", "at", "with_deployment"])]
     pub undo: bool,
     /// Also return to the deployment that ran when the backup was made

@@ -28,6 +28,8 @@ pub struct StoredProject {
     pub record: Record,
     /// Its services, by their names in the cluster.
     pub services: BTreeMap<String, Service>,
+    /// Why `stack prune` spares it.
+    pub kept_because: Option<String>,
     /// The services that unfinished plans have yet to change.
     pending: Names,
 }
@@ -54,6 +56,7 @@ impl StoredProject {
             version: stack.version,
             record,
             services,
+            kept_because: stack.kept_because,
             pending: stack.pending_services,
         })
     }

@@ -8,7 +8,7 @@ mod restore;
 mod snapshots;
 mod verify;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use jiff::Timestamp;
 pub(super) use operation::await_copy;
 use orch_api_types::orch::{StackVolumes, Volume, Volumes};
@@ -21,7 +21,7 @@ use crate::args::VolumeCommand;
 use crate::client::{Call, Client, segment};
 use crate::model::Service;
 use crate::progress::Wish;
-use crate::{output, view};
+use crate::{input, output, view};
 
 /// Runs a verb of `volume`.
 pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
@@ -66,7 +66,14 @@ pub async fn run(client: &Client, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Adopt { node, copy, name } => {
             adopt::run(client, &name, &node, copy.as_deref()).await
         }
-        VolumeCommand::Rm { old_copies, names } => {
+        VolumeCommand::Rm {
+            old_copies,
+            yes,
+            names,
+        } => {
+            if old_copies && !yes {
+                confirm_loss(client, &names).await?;
+            }
             each(&names, async |name| remove(client, name, old_copies).await).await
         }
         VolumeCommand::Accept { targets } => {
@@ -141,6 +148,28 @@ async fn list(client: &Client, format: Option<&str>, quiet: bool) -> Result<()> 
     warn(&found.errors);
     let rows = view::volume_rows(&found.volumes, Timestamp::now());
     Ok(output::list(&view::VOLUMES.render(&rows, format, quiet)?)?)
+}
+
+/// Asks before old copies go that no move has left, because their writes may be nowhere else.
+async fn confirm_loss(client: &Client, names: &[String]) -> Result<()> {
+    let mut losses = Vec::new();
+    for name in names {
+        let volume: Volume = get(client, name).json().await?;
+        for copy in volume.copies.iter().filter(|copy| copy.replaced) {
+            let since = copy.unused_since.as_deref().unwrap_or_default();
+            let ago = view::ago(since, Timestamp::now()).to_lowercase();
+            losses.push(format!("{name} on {}, as it was until {ago}\n", copy.node));
+        }
+    }
+    let question = format!(
+        "{}This data may be in no backup, and \"restore --undo\" needs it. Delete it? [y/N] ",
+        losses.concat()
+    );
+    ensure!(
+        losses.is_empty() || input::agreed(&question)?,
+        "nothing was deleted: answer with y, or pass --yes"
+    );
+    Ok(())
 }
 
 async fn remove(client: &Client, name: &str, old_copies: bool) -> Result<String> {

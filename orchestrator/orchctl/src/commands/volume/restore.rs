@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
 use orch_api_types::orch::{Volume, VolumeSnapshot};
 
 use super::{act, get, operation, snapshots};
 use crate::args::VolumeRestore;
 use crate::client::Client;
-use crate::commands::warn;
 use crate::{input, output, view};
 
 pub(super) fn confirm(question: &str, yes: bool) -> Result<()> {
@@ -59,7 +58,7 @@ async fn choose(client: &Client, args: &VolumeRestore) -> Result<Option<VolumeSn
     }
     match (&matching[..], listed.errors.first(), &args.snapshot) {
         ([only], ..) => Ok(Some(only.clone())),
-        (_, Some(error), _) if args.together => bail!("cannot restore {name}: {error}"),
+        (_, Some(error), _) if args.new_name.is_none() => bail!("cannot restore {name}: {error}"),
         ([], None, _) if listed.snapshots.is_empty() && args.from.is_some() => {
             bail!("the repository has no snapshot of volume {name}")
         }
@@ -71,39 +70,15 @@ async fn choose(client: &Client, args: &VolumeRestore) -> Result<Option<VolumeSn
     }
 }
 
-/// The other snapshots that `--together` takes.
-fn companions(name: &str, chosen: Option<&VolumeSnapshot>) -> Result<BTreeMap<String, String>> {
-    let chosen = chosen
-        .filter(|snapshot| snapshot.complete)
-        .with_context(|| {
-            format!("--together needs a complete backup: see \"orchctl volume snapshots {name}\"")
-        })?;
+/// The snapshots of the volumes that were saved with the chosen one.
+fn companions(name: &str, chosen: &VolumeSnapshot) -> Result<BTreeMap<String, String>> {
     if let Some((other, _)) = chosen.companions.iter().find(|(_, id)| id.is_empty()) {
         bail!(
             "{name} was saved together with {other}, whose snapshot is missing: choose another \
-             backup with --snapshot"
+             backup with --snapshot, or fetch it alone with --as"
         );
     }
     Ok(chosen.companions.clone())
-}
-
-/// What a user should know before this snapshot replaces its volume.
-fn warnings(chosen: &VolumeSnapshot, is_together: bool) -> Vec<String> {
-    let (name, mut warnings) = (&chosen.volume, Vec::new());
-    let others = Vec::from_iter(chosen.companions.keys().map(String::as_str)).join(", ");
-    if !others.is_empty() && !is_together {
-        warnings.push(format!(
-            "{name} was saved together with {others}. If their data must match, as a database and \
-             its log do, use --together."
-        ));
-    }
-    if !chosen.default {
-        warnings.push(format!(
-            "This is not the last backup. Until {name} is saved again, a restored cluster may go \
-             back to that one: run \"orchctl volume backup {name}\" once the data is right."
-        ));
-    }
-    warnings
 }
 
 async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
@@ -117,9 +92,9 @@ pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()>
     let target = args.new_name.as_ref().unwrap_or(&args.name);
     let (mut repository, mut snapshot) = (args.from.clone(), args.snapshot.clone());
     let chosen = choose(client, args).await?;
-    let companions = match args.together {
-        true => companions(&args.name, chosen.as_ref())?,
-        false => BTreeMap::new(),
+    let companions = match &chosen {
+        Some(chosen) if args.new_name.is_none() => companions(&args.name, chosen)?,
+        Some(_) | None => BTreeMap::new(),
     };
     let mut replaced = Vec::new();
     for name in [target].into_iter().chain(companions.keys()) {
@@ -136,15 +111,11 @@ pub(super) async fn restore(client: &Client, args: &VolumeRestore) -> Result<()>
         if !replaced.is_empty() && args.snapshot.is_none() {
             output::line(&describe_snapshot(&chosen))?;
         }
-        if args.new_name.is_none() {
-            warn(&warnings(&chosen, args.together));
-        }
         (repository, snapshot) = (Some(chosen.repository), Some(chosen.id));
     }
     if !replaced.is_empty() {
         let question = format!(
-            "Replace volume {}? Its tasks restart, and its present data is kept as an old copy. If \
-             it changes its node, the other volumes of its tasks are restored too.",
+            "Replace volume {}? Its tasks restart, and its present data is kept as an old copy.",
             replaced.join(" and volume ")
         );
         confirm(&question, args.yes)?;

@@ -64,6 +64,7 @@ async fn inspect(State(api): State<Api>, Path(name): Path) -> Result<Json<orch::
         plans: plans().map(|stored| stored.id.to_string()).collect(),
         is_deleting: state.volumes_being_deleted(&name).count() > 0,
         hold: data::hold_reason(&state, &name),
+        kept_because: data::reason_to_keep(&state, &name),
         name: stack.name,
         version: stack.version,
         record: stack.record,

@@ -140,8 +140,8 @@ fn begin(
     {
         clones::withdraw(tx, name);
     }
-    let ordered = clones::order(tx, found.new, source.is_backup)?;
-    if BTreeSet::from_iter(ordered.values()).len() > 1 {
+    let ordered = clones::order(tx, found.new, Some(source))?;
+    if source.checkpoint.is_none() && BTreeSet::from_iter(ordered.values()).len() > 1 {
         found
             .notices
             .push("volumes that no service connects are copied at different instants".to_owned());

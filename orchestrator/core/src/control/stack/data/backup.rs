@@ -8,7 +8,6 @@ use orch_project::{Names, planner};
 use serde::{Deserialize, Serialize};
 
 use super::hold;
-use super::survey::{Coverage, survey};
 use crate::base::ids::PlanId;
 use crate::base::time::Timestamp;
 use crate::control::stack::{advance, current_stack, history, make_way};
@@ -17,6 +16,7 @@ use crate::objects::backups::{BackupSet, ProjectStamp};
 use crate::objects::project_data::DataInput;
 use crate::objects::{Meta, PlanInput, StackPlan};
 use crate::store::{State, Tx};
+use crate::volumes::volume_lifecycle::coverage::{self, Coverage, survey};
 use crate::volumes::volume_lifecycle::{
     check_backup_target, default_repository, find_repository, project,
 };
@@ -39,24 +39,21 @@ impl ProjectBackup {
         let notices = found.filter_map(|(name, coverage)| match coverage {
             Coverage::Unused => Some(format!("Leaving out {name}: no task has used it yet")),
             Coverage::LeftOut(reason) => Some(format!("Leaving out {name}: {reason}")),
-            Coverage::Saved(_) | Coverage::Unwritten | Coverage::Unprotected => None,
+            Coverage::Saved(_) | Coverage::Unwritten | Coverage::Missing(_) => None,
         });
         notices.collect()
     }
 
-    /// Begins it, unless a volume is known to fail. Returns the ID of its plan and of its set.
+    /// Begins it, unless it can save nothing. Returns the ID of its plan and of its set.
     pub(in crate::control::stack) fn begin(&self, tx: &mut Tx<'_>) -> Result<PlanId, ControlError> {
         if let Some(name) = &self.name {
             check_backup_name(name).map_err(ControlError::invalid)?;
         }
         hold::check(tx, &self.stack)?;
-        let volumes = self.volumes(tx).map_err(|reason| {
+        let volumes = self.volumes(tx, tx.now()).map_err(|reason| {
             let stack = &self.stack;
             ControlError::FailedPrecondition(format!("cannot back up project {stack}: {reason}"))
         })?;
-        for name in &volumes {
-            authorize(tx, tx.now(), &self.actor, name)?;
-        }
         let id = PlanId::from_random(tx.random());
         let plan = planner::plan_backup(&volumes).map_err(ControlError::invalid)?;
         make_way(tx, &self.stack, &plan, &Graph::default())?;
@@ -89,45 +86,60 @@ impl ProjectBackup {
         Ok(id)
     }
 
-    fn volumes(&self, state: &State) -> Result<Names, String> {
+    /// All that it has to save, also what it cannot: those steps fail, and say why.
+    fn volumes(&self, state: &State, now: Timestamp) -> Result<Names, String> {
         if state.is_rehearsal() {
             return Err("this cluster is a rehearsal, which writes to no repository".to_owned());
         }
-        let (mut volumes, mut unprotected) = (Names::new(), Vec::new());
-        for (name, coverage) in survey(state, &current_stack(state, &self.stack)) {
-            match coverage {
-                Coverage::Saved(repository) => {
-                    find_repository(state, &repository)?;
-                    check_backup_target(state, &repository)?;
-                    if let Some(fault) =
-                        state.volume(&name).and_then(|of| project::fault(state, of))
-                    {
-                        return Err(fault);
-                    }
-                    volumes.insert(name);
-                }
-                Coverage::Unprotected => unprotected.push(name),
-                Coverage::Unused | Coverage::Unwritten | Coverage::LeftOut(_) => {}
-            }
-        }
-        if !unprotected.is_empty() {
-            return Err(format!(
-                "no repository is set for {}. Deploy it with \"--backup @daily --backup-to \
-                 SECRET\", or give the services whose data needs no backup \"x-orch: {{backup: \
-                 false}}\"",
-                unprotected.join(", ")
-            ));
-        } else if volumes.is_empty() {
+        let found = survey(state, &current_stack(state, &self.stack));
+        let mut names = coverage::saved(&found);
+        names.extend(coverage::missing(&found).into_keys().cloned());
+        let obstacles = obstacles(state, now, &self.stack, &self.actor, &names);
+        if names.is_empty() {
             let notices = self.notices(state).into_iter();
             let notices = String::from_iter(notices.map(|notice| format!(". {notice}")));
             return Err(format!("it has no data to save{notices}"));
+        } else if obstacles.len() == names.len() {
+            let reasons = obstacles
+                .iter()
+                .map(|(name, why)| format!("\n{name}: {why}"));
+            return Err(format!(
+                "none of its data can be saved{}",
+                String::from_iter(reasons)
+            ));
         }
-        Ok(volumes)
+        Ok(names)
     }
 }
 
+/// Why some of a project's data cannot be saved, however long one waits.
+pub(super) fn obstacles(
+    state: &State,
+    now: Timestamp,
+    stack: &str,
+    actor: &Actor,
+    names: &Names,
+) -> BTreeMap<String, String> {
+    let found = survey(state, &current_stack(state, stack));
+    let check = |name: &String| match found.get(name) {
+        Some(Coverage::Saved(repository)) => {
+            find_repository(state, repository)?;
+            check_backup_target(state, repository)?;
+            authorize(state, now, actor, name).map_err(|error| error.to_string())?;
+            let fault = state.volume(name).and_then(|it| project::fault(state, it));
+            fault.map_or(Ok(()), Err)
+        }
+        Some(Coverage::Missing(reason) | Coverage::LeftOut(reason)) => Err(reason.clone()),
+        Some(Coverage::Unused | Coverage::Unwritten) | None => Err("it was removed".to_owned()),
+    };
+    let failed = names
+        .iter()
+        .filter_map(|name| Some((name.clone(), check(name).err()?)));
+    failed.collect()
+}
+
 /// The caller needs what `volume backup` would need.
-pub(super) fn authorize(
+fn authorize(
     state: &State,
     now: Timestamp,
     actor: &Actor,

@@ -5,25 +5,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_project::data::{RestoreSource, SnapshotAddress};
 use orch_project::hint;
 use orch_project::labels::is_same_anonymous;
-use orch_project::record::OwnedVolume;
 
-use super::sets::{FoundSet, find_set, is_of_cluster, sets};
-use super::survey::{Coverage, survey};
+use super::checkpoints::checkpoints;
 use crate::base::time::Timestamp;
 use crate::control::stack::current_stack;
 use crate::control::stack::history::restores_alike;
 use crate::objects::backups::DeploymentStamp;
+use crate::objects::token::stack_of;
 use crate::objects::{HistoryEntry, Stack};
 use crate::store::State;
-use crate::volumes::snapshots::{NoChoice, Relation, VolumeSnapshot};
+use crate::volumes::snapshots::{Checkpoint, NoChoice, Relation, VolumeSnapshot};
+use crate::volumes::volume_lifecycle::coverage::{Coverage, survey};
 use crate::volumes::volume_lifecycle::defaults::{self, Contents};
 
-const END_OF_TIME: Timestamp = Timestamp::from_nanos(u64::MAX);
+/// A snapshot with its repository.
+type Stored<'a> = (&'a Contents, &'a VolumeSnapshot);
 
 /// Which backup a user means.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Moment {
-    /// The one that `volume restore` would take of each volume.
+    /// The last one of each volume's own ancestry.
     Last,
     /// The one with this name or ID.
     Named(String),
@@ -35,7 +36,7 @@ pub enum Moment {
 #[derive(Debug, Default)]
 pub struct Choice<'a> {
     /// By volume, with their repositories.
-    pub snapshots: BTreeMap<String, (&'a Contents, &'a VolumeSnapshot)>,
+    pub snapshots: BTreeMap<String, Stored<'a>>,
     /// The deployment to return to.
     pub deployment: Option<u64>,
     /// What the user should know before confirming it.
@@ -51,35 +52,39 @@ pub fn choose<'a>(
     with_deployment: bool,
 ) -> Result<Choice<'a>, String> {
     let stack = current_stack(state, stack);
-    if stack.record.volumes.is_empty() {
+    let found = survey(state, &stack);
+    if found.is_empty() && stack.record.volumes.is_empty() {
         return Err("it has no volumes: deploy it first".to_owned());
     }
+    let chooser = Chooser {
+        state,
+        stack: &stack,
+        repositories,
+        checkpoints: checkpoints(state, &stack.name, repositories),
+    };
     let mut choice = Choice::default();
+    let listing = hint::compose(&stack.name, "backup ls");
     if let Moment::Named(name) = moment {
-        choice.take_set(&stack, &sets(state, &stack.name, repositories), name)?;
+        let taken = chooser.take_checkpoint(&mut choice, name);
+        taken.map_err(|reason| format!("{reason}: see \"{listing}\""))?;
     }
-    for (name, coverage) in survey(state, &stack) {
-        match (&coverage, moment) {
-            (Coverage::LeftOut(_), _) | (_, Moment::Named(_)) => {}
-            (_, Moment::Last) => {
-                choice.take_last(state, repositories, &name)?;
-                let kind = stack.record.volumes.get(&name);
-                // Only its earlier generations may have backups.
-                if matches!(kind, Some(OwnedVolume::Anonymous(_)))
-                    && !choice.snapshots.contains_key(&name)
-                {
-                    choice.take_at(state, repositories, &stack.name, &name, END_OF_TIME)?;
-                }
-            }
-            (_, Moment::At(time)) => {
-                choice.take_at(state, repositories, &stack.name, &name, *time)?
-            }
-        }
+    for (name, coverage) in found {
+        let is_data = !matches!(coverage, Coverage::LeftOut(_));
+        let taken = match moment {
+            _ if !is_data || !is_restorable(state, &stack, &name) => Ok(None),
+            Moment::Named(_) => Ok(None),
+            Moment::Last => chooser.last(&name, &mut choice.notices),
+            Moment::At(time) => chooser.at(&name, *time, &mut choice.notices),
+        };
+        let taken = taken.map_err(|doubt| {
+            format!("{doubt}. To restore the whole project, give a backup's ID from \"{listing}\"")
+        })?;
+        choice.snapshots.extend(taken.map(|it| (name.clone(), it)));
         let reason = match coverage {
             _ if choice.snapshots.contains_key(&name) => continue,
             Coverage::Unused | Coverage::Unwritten => continue,
-            Coverage::LeftOut(reason) => reason,
-            Coverage::Unprotected => "it has no repository".to_owned(),
+            Coverage::LeftOut(reason) | Coverage::Missing(reason) => reason,
+            _ if !is_restorable(state, &stack, &name) => "other services use it too".to_owned(),
             Coverage::Saved(_) => "the backup does not have it".to_owned(),
         };
         choice
@@ -91,6 +96,15 @@ pub fn choose<'a>(
             "none of its volumes has such a backup: see \"orchctl volume snapshots\"".to_owned(),
         );
     }
+    let mut snapshots = choice.snapshots.values();
+    let later = snapshots.find_map(|(_, it)| defaults::later_deployment(state, it));
+    if let Some(stamp) = later
+        && state
+            .stack_services(&stack.name)
+            .any(|it| !it.is_stopped && !it.runs_once())
+    {
+        return Err(defaults::describe_later_deployment(&stack.name, stamp));
+    }
     choice.note_separated_volumes();
     if with_deployment {
         choice.deployment = Some(choice.common_deployment(state, &stack.name)?.key.number);
@@ -98,6 +112,202 @@ pub fn choose<'a>(
         choice.note_other_deployment(state, &stack.name);
     }
     Ok(choice)
+}
+
+/// Whether a restore of a project may replace a volume: its own, or an external one that only it
+/// mounts.
+pub(super) fn is_restorable(state: &State, stack: &Stack, name: &String) -> bool {
+    if stack.record.owns(name) {
+        return true;
+    }
+    let users = state.volume(name).into_iter().flat_map(|it| &it.users);
+    let services = Vec::from_iter(users.filter_map(|user| state.service(&user.service)));
+    !services.is_empty()
+        && services
+            .iter()
+            .all(|it| stack_of(&it.spec.labels) == Some(&stack.name))
+}
+
+/// What is known when a choice is made.
+struct Chooser<'a, 's> {
+    state: &'s State,
+    stack: &'s Stack,
+    repositories: &'a [Contents],
+    checkpoints: Vec<Checkpoint<'a>>,
+}
+
+impl<'a> Chooser<'a, '_> {
+    fn take_checkpoint(&self, choice: &mut Choice<'a>, name: &str) -> Result<(), String> {
+        let (state, stack) = (self.state, self.stack);
+        let writer = state.cluster().map(|cluster| cluster.writer());
+        let found = Checkpoint::find(&self.checkpoints, writer.as_ref(), name)?;
+        let volumes = found.volumes();
+        for (&saved, &snapshot) in &volumes {
+            let volume = stack.record.successor(saved, &stack.name);
+            let has_it = |it: &&Contents| it.catalog.of(saved).contains(snapshot);
+            let contents = self.repositories.iter().find(has_it);
+            if !is_restorable(state, stack, volume) {
+                let notice = format!("{volume} is not restored: it is no longer the project's");
+                choice.notices.push(notice);
+            } else if volume == saved || !volumes.contains_key(volume) {
+                choice
+                    .snapshots
+                    .extend(contents.map(|it| (volume.clone(), (it, snapshot))));
+            }
+        }
+        if !found.is_complete() {
+            choice.notices.push(format!("backup {name} is incomplete"));
+        }
+        if !is_of_cluster(state, found.first()) {
+            choice
+                .notices
+                .push(format!("backup {name} was made by another cluster"));
+        }
+        if self
+            .checkpoints
+            .iter()
+            .filter(|it| it.name == Some(name))
+            .count()
+            > 1
+        {
+            choice.notices.push(format!(
+                "several backups have the name {name}, and {} is the newest complete one: to take \
+                 another, give its ID from \"{}\"",
+                found.short_id(),
+                hint::compose(&stack.name, "backup ls")
+            ));
+        }
+        Ok(())
+    }
+
+    /// The default snapshot of a volume. An anonymous one continues its earlier generations, whose
+    /// data goes before the first backup of an empty one.
+    fn last(&self, name: &str, notices: &mut Vec<String>) -> Result<Option<Stored<'a>>, String> {
+        let (state, mut picks) = (self.state, Vec::new());
+        let mut removed = None;
+        for volume in self.generations(name) {
+            match defaults::pick(state, self.repositories, volume, None) {
+                Ok(pick) if defaults::is_given_up(state, pick.chosen.snapshot) => {
+                    removed = Some(pick.chosen.snapshot);
+                }
+                Ok(pick) => picks.push(pick),
+                Err(NoChoice::Missing(_)) => {}
+                Err(NoChoice::Doubt(doubt)) => return Err(doubt),
+            }
+        }
+        let last = picks.into_iter().max_by_key(|pick| {
+            let snapshot = pick.chosen.snapshot;
+            (!snapshot.is_of_beginning(), snapshot.time)
+        });
+        if let Some(removed) = removed
+            && last.iter().all(|it| it.chosen.snapshot.is_of_beginning())
+        {
+            return Err(format!(
+                "the data of volume {name} was removed after {}, and hardly any was saved since",
+                removed.describe()
+            ));
+        }
+        let notes = last.iter().flat_map(|pick| &pick.chosen.notes);
+        notices.extend(notes.map(|note| format!("{name}: {note}")));
+        Ok(last.map(|pick| (pick.contents, pick.chosen.snapshot)))
+    }
+
+    /// The names under which a volume has snapshots.
+    fn generations(&self, name: &str) -> Vec<&'a String> {
+        let mut volumes = Vec::from_iter(defaults::volumes(self.repositories));
+        volumes.retain(|it| *it == name || is_same_anonymous(it, name, &self.stack.name));
+        volumes
+    }
+
+    /// The last snapshot of the data that a volume had at a time.
+    fn at(
+        &self,
+        name: &str,
+        time: Timestamp,
+        notices: &mut Vec<String>,
+    ) -> Result<Option<Stored<'a>>, String> {
+        let (state, mut all) = (self.state, Vec::new());
+        let generations = self.generations(name);
+        for contents in defaults::distinct(state, self.repositories, name) {
+            let snapshots = generations.iter().flat_map(|it| contents.catalog.of(it));
+            all.extend(
+                snapshots
+                    .filter(|it| it.is_complete)
+                    .map(|it| (contents, it)),
+            );
+        }
+        let has_own = all.iter().any(|(_, it)| is_of_cluster(state, it));
+        let viewpoint = defaults::viewpoint(state, name);
+        all.retain(|(_, snapshot)| match viewpoint.relation(snapshot) {
+            Relation::Own | Relation::Inherited => true,
+            Relation::Foreign => !has_own,
+            Relation::Descendant | Relation::Sibling => false,
+        });
+        // A checkpoint counts from its end, so that no time takes only a part of it.
+        let later = self.checkpoints.iter().filter(|it| it.time() > time);
+        let too_late = later
+            .flat_map(|it| &it.snapshots)
+            .filter(|it| it.set().is_some());
+        let too_late = BTreeSet::from_iter(too_late.map(|snapshot| &snapshot.id));
+        let earlier = all
+            .iter()
+            .filter(|(_, it)| it.time <= time && !too_late.contains(&it.id));
+        if let Some(last) = earlier.max_by_key(|(_, snapshot)| snapshot.time) {
+            if has_own {
+                return self.follow_replacement(name, &all, *last, time).map(Some);
+            }
+            notices.push(format!("{name}: its backup was made by another cluster"));
+            return Ok(Some(*last));
+        }
+        // Its present data would be newer than that of all others.
+        let has_existed = state
+            .volume_by_name(name)
+            .is_some_and(|of| of.meta.created_at <= time);
+        match all.iter().min_by_key(|(_, snapshot)| snapshot.time) {
+            Some((_, oldest)) if has_existed => Err(format!(
+                "volume {name} has no backup from that time: its oldest is {}",
+                oldest.describe()
+            )),
+            Some(_) | None => Ok(None),
+        }
+    }
+
+    /// If the volume got other data between its `last` snapshot and `time`, that snapshot is of an
+    /// abandoned history. The volume then had what it was restored from.
+    fn follow_replacement(
+        &self,
+        name: &str,
+        all: &[Stored<'a>],
+        last: Stored<'a>,
+        time: Timestamp,
+    ) -> Result<Stored<'a>, String> {
+        let Some(saved) = &last.1.timeline else {
+            return Ok(last);
+        };
+        let present = self.state.volume_by_name(name).and_then(|it| it.timeline());
+        let present = present.map(|it| (it.began_at, it.parent()));
+        let recorded = all.iter().filter_map(|(_, it)| it.timeline.as_ref());
+        let timelines = recorded
+            .map(|it| (it.began_at, it.parent.as_ref()))
+            .chain(present);
+        let between = timelines.filter(|(at, _)| saved.began_at < *at && *at <= time);
+        let Some((began_at, parent)) = between.max() else {
+            return Ok(last);
+        };
+        let source = parent.and_then(|id| all.iter().find(|(_, it)| it.id.starts_with(id)));
+        source.copied().ok_or_else(|| {
+            format!(
+                "volume {name} got other data at {}, which had no backup by that time",
+                began_at.to_utc_text()
+            )
+        })
+    }
+}
+
+/// Whether this cluster, or one that it was restored from, has made a snapshot.
+fn is_of_cluster(state: &State, snapshot: &VolumeSnapshot) -> bool {
+    let relation = defaults::viewpoint(state, &snapshot.volume).relation(snapshot);
+    matches!(relation, Relation::Own | Relation::Inherited)
 }
 
 impl<'a> Choice<'a> {
@@ -114,126 +324,6 @@ impl<'a> Choice<'a> {
         RestoreSource::Backup {
             snapshots: snapshots.collect(),
             deployment: self.deployment,
-        }
-    }
-
-    fn take_set(&mut self, stack: &Stack, all: &[FoundSet<'a>], name: &str) -> Result<(), String> {
-        let found = find_set(all, name).map_err(|reason| {
-            format!(
-                "{reason}: see \"{}\"",
-                hint::compose(&stack.name, "backup ls")
-            )
-        })?;
-        if !found.is_complete() {
-            return Err(format!(
-                "backup {name} is incomplete: \"orchctl volume restore\" restores single volumes"
-            ));
-        }
-        for (saved, snapshot) in found.volumes() {
-            let members = stack.record.services.values();
-            let mut mounted = members.flat_map(|member| &member.volumes);
-            let successor = mounted.find(|name| is_same_anonymous(name, saved, &stack.name));
-            let volume = successor.unwrap_or(saved);
-            if matches!(
-                stack.record.volumes.get(volume),
-                None | Some(OwnedVolume::External)
-            ) {
-                self.notices.push(format!(
-                    "{volume} is not restored: the project no longer has it"
-                ));
-            } else {
-                self.snapshots.insert(volume.clone(), snapshot);
-            }
-        }
-        if !is_of_cluster(found.relation) {
-            self.notices
-                .push(format!("backup {name} was made by another cluster"));
-        }
-        let namesakes = all
-            .iter()
-            .filter(|other| other.set.name.as_deref() == Some(name));
-        if namesakes.count() > 1 {
-            self.notices.push(format!(
-                "several backups have the name {name}, and {} is the newest complete one: to take \
-                 another, give its ID from \"{}\"",
-                found.short_id(),
-                hint::compose(&stack.name, "backup ls")
-            ));
-        }
-        Ok(())
-    }
-
-    fn take_last(
-        &mut self,
-        state: &State,
-        repositories: &'a [Contents],
-        name: &str,
-    ) -> Result<(), String> {
-        let pick = match defaults::pick(state, repositories, name, None) {
-            Ok(pick) => pick,
-            Err(NoChoice::Missing(_)) => return Ok(()),
-            Err(NoChoice::Doubt(doubt)) => return Err(doubt),
-        };
-        let notes = pick.chosen.notes.iter();
-        self.notices
-            .extend(notes.map(|note| format!("{name}: {note}")));
-        self.snapshots
-            .insert(name.to_owned(), (pick.contents, pick.chosen.snapshot));
-        Ok(())
-    }
-
-    fn take_at(
-        &mut self,
-        state: &State,
-        repositories: &'a [Contents],
-        stack: &str,
-        name: &str,
-        time: Timestamp,
-    ) -> Result<(), String> {
-        let viewpoint = defaults::viewpoint(state, name);
-        let mut all = Vec::new();
-        for contents in defaults::distinct(state, repositories, name) {
-            let volumes = contents.catalog.volumes();
-            let generations =
-                volumes.filter(|of| *of == name || is_same_anonymous(of, name, stack));
-            let snapshots = generations.flat_map(|volume| contents.catalog.of(volume));
-            let complete = snapshots.filter(|own| own.is_complete);
-            all.extend(complete.map(|snapshot| (contents, snapshot)));
-        }
-        let has_own = all
-            .iter()
-            .any(|(_, own)| is_of_cluster(viewpoint.relation(own)));
-        all.retain(|(_, snapshot)| match viewpoint.relation(snapshot) {
-            Relation::Own | Relation::Inherited => true,
-            Relation::Foreign => !has_own,
-            Relation::Descendant | Relation::Sibling => false,
-        });
-        // A project's backup counts from its end, so that no time takes only a part of it.
-        let all_sets = sets(state, stack, repositories);
-        let later_sets = all_sets.iter().filter(|found| found.time > time);
-        let too_late = later_sets.flat_map(|found| &found.snapshots);
-        let too_late = BTreeSet::from_iter(too_late.map(|(_, snapshot)| &snapshot.id));
-        let earlier = all
-            .iter()
-            .filter(|(_, snapshot)| snapshot.time <= time && !too_late.contains(&snapshot.id));
-        if let Some(last) = earlier.max_by_key(|(_, snapshot)| snapshot.time) {
-            self.snapshots.insert(name.to_owned(), *last);
-            if !has_own {
-                self.notices
-                    .push(format!("{name}: its backup was made by another cluster"));
-            }
-            return Ok(());
-        }
-        // Its present data would be newer than that of all others.
-        let has_existed = state
-            .volume_by_name(name)
-            .is_some_and(|of| of.meta.created_at <= time);
-        match all.iter().min_by_key(|(_, snapshot)| snapshot.time) {
-            Some((_, oldest)) if has_existed => Err(format!(
-                "volume {name} has no backup from that time: its oldest is {}",
-                oldest.describe()
-            )),
-            Some(_) | None => Ok(()),
         }
     }
 

@@ -2,26 +2,24 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | `survey` | which data a project has, and what a backup leaves out |
 //! | `backup`, `restore` | accept the commands, and make their plans |
 //! | `steps` | carries out the steps that save and replace volumes |
 //! | `hold` | keeps a project stopped while its volumes may be from different times |
-//! | `sets` | the backups of a project that its repositories list |
+//! | `checkpoints` | the backups of a project that its repositories list |
 //! | `choice` | the snapshots and the deployment that a restore takes |
 
 mod backup;
+mod checkpoints;
 mod choice;
 mod hold;
 mod restore;
-mod sets;
 mod steps;
-mod survey;
 
 pub use backup::ProjectBackup;
+pub use checkpoints::{check_removal, checkpoints, project_repositories, reason_to_keep};
 pub use choice::{Choice, Moment, choose};
 pub use hold::hold_reason;
 pub(in crate::control) use hold::{check_command, check_request};
 pub use restore::ProjectRestore;
-pub use sets::{FoundSet, project_repositories, sets};
 pub use steps::describe_wait;
 pub(super) use steps::{follow, give_up};

@@ -1,4 +1,4 @@
-//! Accepts the restore of a project, or the undoing of the last one.
+//! Accepts the restore of a project from backups or from a restore point.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use orch_project::data::{RestoreOrder, RestoreSource, SnapshotAddress};
 use orch_project::graph::Graph;
 use orch_project::history::Origin;
 use orch_project::labels::ONE_OFF;
-use orch_project::record::OwnedVolume;
 use orch_project::{Names, planner};
 use serde::{Deserialize, Serialize};
 
+use super::choice::is_restorable;
 use super::hold;
 use super::steps::{recall_copies, set_specs};
 use crate::base::ids::PlanId;
@@ -19,7 +19,7 @@ use crate::control::stack::{advance, current_stack, make_way, rollback};
 use crate::control::volumes::volume_lifecycle::check_restore;
 use crate::control::{Actor, ControlError};
 use crate::objects::operation::RestoreRequest;
-use crate::objects::project_data::{DataInput, LastRestore, RestoreInput};
+use crate::objects::project_data::{DataInput, RestoreInput, RestorePoint};
 use crate::objects::stack::PlannedService;
 use crate::objects::{Meta, PlanInput, ServiceSpec, Stack, StackPlan};
 use crate::store::{Entropy, State, Tx};
@@ -98,21 +98,23 @@ impl ProjectRestore {
                 snapshots,
                 deployment,
             } => {
-                project::stage(tx, &id, &requests(&stack, snapshots)?)?;
+                project::stage(tx, &id, &requests(tx, &stack, snapshots)?)?;
                 let target = deployment.map(|number| self.earlier_deployment(tx, number));
                 (snapshots.keys().cloned().collect(), target.transpose()?)
             }
-            RestoreSource::Undo => {
-                let last = stack.last_restore.as_deref();
-                let last = last.ok_or("it has no restore to undo")?;
-                try_out(tx, |tx| recall_copies(tx, last))?;
-                let volumes = last.copies.keys().cloned().collect();
-                (volumes, self.replaced_deployment(last))
+            RestoreSource::Undo | RestoreSource::Kept(_) => {
+                let point = self.point(&stack).ok_or("it has no restore to undo")?;
+                check_mounted(&stack, point)?;
+                try_out(tx, |tx| recall_copies(tx, point))?;
+                let volumes = point.copies.keys().cloned().collect();
+                (volumes, self.replaced_deployment(point))
             }
         };
         let services = self.services(tx, &stack, target.as_ref())?;
         try_out(tx, |tx| set_specs(tx, &self.stack, &services.specs))?;
         let plan = planner::plan_restore(&stack.record, &services.started)?;
+        let is_undo = self.order.source == RestoreSource::Undo;
+        let point = self.point(&stack).filter(|_| !is_undo).cloned();
         stack.version += 1;
         tx.put(stack);
         make_way(tx, &self.stack, &plan, &Graph::default()).map_err(|error| error.to_string())?;
@@ -126,7 +128,8 @@ impl ProjectRestore {
             replacements: BTreeMap::new(),
             data: Some(Box::new(DataInput::Restore(RestoreInput {
                 volumes,
-                is_undo: self.order.source == RestoreSource::Undo,
+                is_undo,
+                point,
                 running: services.running,
                 suspended: services.suspended,
                 rollback: target.map(|target| target.origin),
@@ -143,6 +146,15 @@ impl ProjectRestore {
         Ok(Accepted { id, notices })
     }
 
+    /// The restore point that it returns to, unless it fetches snapshots.
+    pub fn point<'a>(&self, stack: &'a Stack) -> Option<&'a RestorePoint> {
+        match &self.order.source {
+            RestoreSource::Backup { .. } => None,
+            RestoreSource::Undo => stack.last_restore.as_deref(),
+            RestoreSource::Kept(id) => stack.restore_point(id),
+        }
+    }
+
     fn earlier_deployment(&self, state: &State, number: u64) -> Result<Target, String> {
         let entry = rollback::target(state, &self.stack, Some(number))?;
         Ok(Target {
@@ -155,7 +167,7 @@ impl ProjectRestore {
         })
     }
 
-    fn replaced_deployment(&self, last: &LastRestore) -> Option<Target> {
+    fn replaced_deployment(&self, last: &RestorePoint) -> Option<Target> {
         let replaced = last.deployment.clone()?;
         Some(Target {
             origin: Origin {
@@ -174,7 +186,7 @@ impl ProjectRestore {
         target: Option<&Target>,
     ) -> Result<Services, String> {
         let continues =
-            |last: &&LastRestore| last.is_holding || self.order.source == RestoreSource::Undo;
+            |last: &&RestorePoint| last.is_holding || self.order.source == RestoreSource::Undo;
         let earlier = stack.last_restore.as_deref().filter(continues);
         let mut found = Services::default();
         for service in state.stack_services(&self.stack) {
@@ -234,7 +246,22 @@ impl ProjectRestore {
     }
 }
 
+/// A copy cannot change its volume, and the tasks would not see it in one that they have left.
+fn check_mounted(stack: &Stack, point: &RestorePoint) -> Result<(), String> {
+    for (name, copy) in &point.copies {
+        let successor = stack.record.successor(name, &stack.name);
+        if copy.is_some() && successor != name {
+            return Err(format!(
+                "its anonymous volume is now {successor}, and the replaced data is in {name}: \
+                 restore a backup instead, or see \"orchctl volume inspect {name}\""
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn requests(
+    state: &State,
     stack: &Stack,
     snapshots: &BTreeMap<String, SnapshotAddress>,
 ) -> Result<Vec<RestoreRequest>, String> {
@@ -243,10 +270,7 @@ fn requests(
     }
     let mut requests = Vec::new();
     for (name, snapshot) in snapshots {
-        if matches!(
-            stack.record.volumes.get(name),
-            None | Some(OwnedVolume::External)
-        ) {
+        if !is_restorable(state, stack, name) {
             return Err(format!("{name} is not one of its volumes"));
         }
         let request = RestoreRequest {

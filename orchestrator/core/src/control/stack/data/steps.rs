@@ -6,15 +6,16 @@ use orch_project::Names;
 use orch_project::history::{Change, Origin};
 use orch_project::plan::{Action, Effect, Step, StepState};
 use orch_project::readiness::Failure;
+use orch_project::record::OwnedVolume;
 
-use super::backup::authorize;
+use super::backup::obstacles;
 use crate::base::ids::CopyId;
 use crate::control::stack::{changes, current_stack, history, restored};
 use crate::control::volumes::volume_lifecycle::switch_copy;
 use crate::control::{Actor, update_service};
 use crate::objects::backups::ProjectStamp;
 use crate::objects::project_data::{
-    DataInput, LastRestore, ReplacedCopy, ReplacedDeployment, RestoreInput,
+    DataInput, ReplacedCopy, ReplacedDeployment, RestoreInput, RestorePoint,
 };
 use crate::objects::stack::PlannedService;
 use crate::objects::{Operation, PlanInput, Service, StackPlan};
@@ -108,17 +109,25 @@ fn save(
         token: input.token.clone(),
         rights: input.rights.clone(),
     };
-    authorize(tx, tx.now(), &actor, &name).map_err(|error| error.to_string())?;
     let waiting = steps.iter().filter(|step| step.awaits_operation());
-    let wanted = Names::from_iter(waiting.map(|step| step.name.clone()));
-    if let Some(operation) = project::save(tx, &name, &wanted, stamp)? {
-        for step in steps.iter_mut() {
-            if operation.volumes.contains(&step.name) {
-                step.operation = Some(operation.id.to_string());
-            }
+    let mut wanted = Names::from_iter(waiting.map(|step| step.name.clone()));
+    let mut obstacles = obstacles(tx, tx.now(), &stored.stack, &actor, &wanted);
+    if let Some(reason) = obstacles.remove(&name) {
+        return Err(reason);
+    }
+    wanted.retain(|name| !obstacles.contains_key(name));
+    let mut results = project::save(tx, &wanted, stamp);
+    for step in steps.iter_mut() {
+        if let Some(Ok(id)) = results.get(&step.name) {
+            step.operation = Some(id.to_string());
         }
     }
-    Ok(false)
+    // An error would take back the operations of the others, so this step fails in the next pass.
+    let has_begun = results.values().any(Result::is_ok);
+    match results.remove(&name) {
+        Some(Err(reason)) if !has_begun => Err(reason),
+        Some(_) | None => Ok(false),
+    }
 }
 
 fn outcome(state: &State, name: &str, operation: &str) -> Progress {
@@ -136,30 +145,51 @@ fn outcome(state: &State, name: &str, operation: &str) -> Progress {
 
 /// Ends with the hold, in the log entry that stops the first services.
 fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progress {
-    if !restore.is_undo && !project::is_staged(tx, &stored.id, &restore.volumes)? {
+    let fetches = !restore.is_undo && restore.point.is_none();
+    if fetches && !project::is_staged(tx, &stored.id, &restore.volumes)? {
         return Ok(false);
     }
     let mut stack = current_stack(tx, &stored.stack);
-    let earlier = stack.last_restore.take();
-    let mut last = earlier
-        .filter(|last| last.is_holding || restore.is_undo)
-        .unwrap_or_default();
-    last.is_holding = true;
-    last.running.extend(restore.running.iter().cloned());
-    for name in &restore.volumes {
-        let current = tx.volume(name).and_then(|volume| volume.current.as_ref());
-        let copy = current.map(|copy| ReplacedCopy {
-            id: copy.id.clone(),
-            node: copy.place.node.clone(),
-        });
-        last.copies.entry(name.clone()).or_insert(copy);
+    let mut last = stack.last_restore.take().unwrap_or_default();
+    if !last.is_holding && restore.is_undo {
+        let mut undone = RestorePoint {
+            is_undone: true,
+            deployment: (restore.rollback.as_ref()).map(|_| present_deployment(tx, &stored.stack)),
+            ..RestorePoint::default()
+        };
+        note_copies(tx, &mut undone, restore);
+        stack.earlier_points.push(undone);
+    } else if !last.is_holding {
+        stack.earlier_points.push(*std::mem::take(&mut last));
     }
+    last.is_holding = true;
+    note_copies(tx, &mut last, restore);
     stack.last_restore = Some(last);
+    let record = &mut stack.record;
+    for name in &restore.volumes {
+        if let Some(OwnedVolume::Anonymous(key)) = record.volumes.get(name) {
+            record
+                .restored
+                .extend(record.name_of(key).is_none().then(|| key.clone()));
+        }
+    }
     for (name, member) in &mut stack.record.services {
         member.is_suspended |= restore.suspended.contains(name);
     }
     tx.put(stack);
     Ok(true)
+}
+
+fn note_copies(state: &State, point: &mut RestorePoint, restore: &RestoreInput) {
+    point.running.extend(restore.running.iter().cloned());
+    for name in &restore.volumes {
+        let current = state.volume(name).and_then(|it| it.current.as_ref());
+        let copy = current.map(|copy| ReplacedCopy {
+            id: copy.id.clone(),
+            node: copy.place.node.clone(),
+        });
+        point.copies.entry(name.clone()).or_insert(copy);
+    }
 }
 
 /// All volumes and all specs change in one log entry, while the services are stopped.
@@ -174,6 +204,8 @@ fn replace(
     let last = last.ok_or("its volumes were removed")?;
     if restore.is_undo {
         recall_copies(tx, last)?;
+    } else if let Some(point) = &restore.point {
+        recall_copies(tx, point)?;
     } else if !project::commit(tx, &stored.id, &restore.volumes)? {
         return Ok(false);
     }
@@ -197,8 +229,12 @@ fn install(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progr
     if !project::is_installed(tx, &replaced.cloned().collect())? {
         return Ok(false);
     }
+    // A point ends when its copies are current again, or have been deleted.
+    let points = &mut stack.earlier_points;
+    points.retain(|point| tx.kept_copies(point).next().is_some());
     if restore.is_undo {
-        stack.last_restore = None;
+        let next = points.iter().rposition(|point| !point.is_undone);
+        stack.last_restore = next.map(|index| Box::new(points.remove(index)));
     } else if let Some(last) = &mut stack.last_restore {
         last.is_holding = false;
     }
@@ -223,7 +259,7 @@ fn present_deployment(state: &State, stack: &str) -> ReplacedDeployment {
 }
 
 /// Makes the copies that a restore has replaced the current ones again.
-pub(super) fn recall_copies(tx: &mut Tx<'_>, last: &LastRestore) -> Result<(), String> {
+pub(super) fn recall_copies(tx: &mut Tx<'_>, last: &RestorePoint) -> Result<(), String> {
     for (name, copy) in &last.copies {
         volume_lifecycle::ensure_record(tx, name);
         let current = tx.volume(name).and_then(|volume| volume.current.as_ref());

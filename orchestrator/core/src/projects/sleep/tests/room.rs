@@ -166,6 +166,7 @@ fn estimate_is_from_branches_of_the_same_data_or_else_from_their_source() {
             source: DataSource {
                 stack: "prod".to_owned(),
                 is_backup: false,
+                checkpoint: None,
             },
             earlier_sources: [].into(),
             egress: Egress::Open,

@@ -6,7 +6,7 @@ use super::data_world::{Shop, TO};
 use super::*;
 use crate::base::ids::CopyId;
 use crate::control::VolumeCommand;
-use crate::control::stack::data::{Moment, sets};
+use crate::control::stack::data::{Moment, check_removal, checkpoints};
 use crate::objects::mount::MountSource;
 use crate::objects::operation::Work;
 use crate::objects::options::volumes::Consistency;
@@ -36,18 +36,15 @@ fn backup_saves_each_group_at_once_and_outlasts_an_election() {
     shop.world.elect();
     shop.finish(&id);
     let contents = shop.contents();
-    let found = sets(&shop.world.bench.state, SHOP, &contents);
+    let found = checkpoints(&shop.world.bench.state, SHOP, &contents);
     assert!(found.len() == 1 && found[0].is_complete());
-    assert_eq!(found[0].deployment.unwrap().number, 1);
-    let companions = found[0]
-        .snapshots
-        .iter()
-        .map(|(_, own)| own.companions.len());
+    assert_eq!(found[0].deployment().unwrap().number, 1);
+    let companions = found[0].snapshots.iter().map(|own| own.companions.len());
     assert_eq!(Vec::from_iter(companions), [1; 4]);
 }
 
 #[test]
-fn volume_without_a_repository_refuses_the_backup_unless_its_service_opts_out() {
+fn volume_without_a_repository_makes_the_backup_incomplete_unless_its_service_opts_out() {
     let mut shop = Shop::new();
     let mut cache = with_mount(
         shop.service("cache", 0),
@@ -55,16 +52,20 @@ fn volume_without_a_repository_refuses_the_backup_unless_its_service_opts_out() 
     );
     cache.labels.remove(TO.0);
     shop.deploy(vec![cache.clone()]);
-    let refusal = shop.begin_backup("").unwrap_err();
+    let id = shop.begin_backup("").unwrap();
+    shop.work(&[0, 1]);
+    let plan = format!("{:?}", shop.world.plan(&id));
     assert!(
-        refusal.contains("no repository is set for shop_cache.a"),
-        "{refusal}"
+        shop.world.plan(&id).has_failed() && plan.contains("no repository is set"),
+        "{plan}"
     );
-    assert_eq!(shop.world.bench.state.operations().count(), 0);
+    let contents = shop.contents();
+    let saved = &checkpoints(&shop.world.bench.state, SHOP, &contents)[0];
+    assert_eq!((saved.is_complete(), saved.volumes().len()), (false, 4));
     shop.deploy(vec![with_labels(cache, &[(NO_BACKUP, "true")])]);
     shop.back_up("");
     let notices = shop.backup("").notices(&shop.world.bench.state).join("\n");
-    assert!(notices.contains("/srv: it is a host path"), "{notices}");
+    assert!(notices.contains("/srv: shop_cache opts out"), "{notices}");
     assert!(
         notices.contains("shop_cache.a: shop_cache opts out"),
         "{notices}"
@@ -133,9 +134,7 @@ fn retention_spares_a_named_backup_and_its_removal_spares_the_last_one() {
     shop.back_up("safe");
     let may_remove = |shop: &Shop| {
         let (contents, state) = (shop.contents(), &shop.world.bench.state);
-        sets(state, SHOP, &contents)[0]
-            .check_removal(state, SHOP)
-            .is_ok()
+        check_removal(state, SHOP, &checkpoints(state, SHOP, &contents)[0]).is_ok()
     };
     assert!(!may_remove(&shop));
     shop.back_up("");
@@ -195,7 +194,7 @@ fn time_takes_all_of_a_slow_backup_or_nothing_of_it() {
     shop.finish(&id);
     let (times, _) = chosen(&shop, &Moment::At(during)).unwrap();
     assert_eq!(times, [first.as_nanos(); 4]);
-    let listed = sets(&shop.world.bench.state, SHOP, &shop.contents())[1].time;
+    let listed = checkpoints(&shop.world.bench.state, SHOP, &shop.contents())[1].time();
     let (times, _) = chosen(&shop, &Moment::At(listed)).unwrap();
     assert!(times.iter().all(|time| *time > first.as_nanos()));
 }
@@ -284,6 +283,7 @@ fn anonymous_volume_gets_the_data_of_its_earlier_generation_until_it_has_a_backu
     deploy(&mut shop, OLD);
     shop.back_up("");
     let before = shop.world.bench.now;
+    shop.world.wait(1);
     deploy(&mut shop, NEW);
     assert_eq!(source(&shop, Moment::Last), OLD);
     shop.back_up("");

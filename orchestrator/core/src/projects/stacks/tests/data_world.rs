@@ -81,7 +81,7 @@ impl Shop {
         self.report_disks();
     }
 
-    fn report_disks(&mut self) {
+    pub(super) fn report_disks(&mut self) {
         for node in [0, 1].map(|index| self.world.bench.node(index)) {
             let state = &self.world.bench.state;
             let copies = state.volumes().filter_map(|volume| {
@@ -94,8 +94,17 @@ impl Shop {
                     lineage: current.lineage,
                     as_of: None,
                 };
+                let old = volume.old_copies.iter().filter(|of| of.place.node == node);
+                let mut copies = Vec::from_iter(old.map(|old| DiskCopy {
+                    id: old.id.clone(),
+                    state: DiskState::Retired,
+                    is_in_place: false,
+                    lineage: None,
+                    ..copy.clone()
+                }));
+                copies.push(copy);
                 let disk = DiskVolume {
-                    copies: vec![copy],
+                    copies,
                     has_unmarked_data: false,
                 };
                 Some((volume.name.clone(), disk))
@@ -184,6 +193,7 @@ impl Shop {
             snapshots,
             message: String::new(),
             pause: None,
+            flaw: None,
         }
     }
 

@@ -4,6 +4,7 @@ mod addresses;
 mod backups;
 mod capacity;
 mod chains;
+mod checkpoints;
 mod confinement;
 mod containers;
 mod data_from;

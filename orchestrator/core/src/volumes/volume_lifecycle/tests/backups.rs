@@ -38,6 +38,7 @@ pub(super) fn save(bench: &mut Bench) {
         snapshots,
         message: String::new(),
         pause: Some(Duration::from_secs(2)),
+        flaw: None,
     });
 }
 

@@ -6,6 +6,7 @@ use crate::monitoring::problems::Kind;
 use crate::objects::backups::Purpose;
 use crate::objects::operation::Goal;
 use crate::objects::options::volumes::{CONSISTENCY, VERIFY};
+use crate::volumes::volume_lifecycle::defaults;
 
 #[test]
 fn new_schedule_saves_all_volumes_at_once_unless_that_stops_the_task() {
@@ -90,21 +91,41 @@ fn empty_start_beside_a_backup_is_a_problem_until_a_user_decides() {
         assert_eq!(site.problems("data"), [], "{decision}");
         assert_eq!(
             site.catalog().of("data").len(),
-            1 + usize::from(decision == "accept")
+            1 + usize::from(decision != "restore")
         );
     }
 }
 
 #[test]
-fn volume_that_a_user_has_removed_starts_empty_without_a_problem_or_a_first_backup() {
-    let mut site = Site::new();
-    let id = site.deploy("db", &["data"], &[]);
-    site.work();
-    site.remove(&id, "data");
-    site.deploy("db", &["data"], &[]);
-    site.work();
-    assert_eq!(site.problems("data"), []);
-    assert_eq!(site.catalog().of("data").len(), 1);
+fn namesake_of_a_removed_volume_gets_a_first_backup_and_never_the_removed_data_unasked() {
+    let default = |site: &Site| {
+        let repositories = site.repositories();
+        let pick = defaults::pick(&site.bench.state, &repositories, "data", None);
+        pick.map(|it| it.chosen.snapshot.id.clone())
+            .map_err(|error| error.to_string())
+    };
+    for decision in ["back up", "restore"] {
+        let mut site = Site::new();
+        let id = site.deploy("db", &["data"], &[]);
+        site.work();
+        let removed = site.last("data");
+        site.remove(&id, "data");
+        site.bench.run_for(1);
+        site.deploy("db", &["data"], &[]);
+        assert_says(&default(&site).unwrap_err(), &["no backup since", &removed]);
+        site.work();
+        assert_eq!(site.problems("data"), []);
+        assert_says(
+            &default(&site).unwrap_err(),
+            &[&site.last("data"), &removed],
+        );
+        match decision {
+            "restore" => site.restore("data", Some(removed)),
+            _ => site.back_up("data"),
+        }
+        site.work();
+        assert_eq!(default(&site).unwrap(), site.last("data"), "{decision}");
+    }
 }
 
 #[test]

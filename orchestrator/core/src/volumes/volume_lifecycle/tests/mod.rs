@@ -105,7 +105,7 @@ impl Bench {
         self.settle();
     }
 
-    fn lose(&mut self, index: usize) {
+    pub(crate) fn lose(&mut self, index: usize) {
         self.find(index, Finding::HostGone);
         self.run_for(600);
     }

@@ -52,7 +52,7 @@ impl Bench {
         }
     }
 
-    pub(super) fn go_back_to(&mut self, backup: &State) {
+    pub(crate) fn go_back_to(&mut self, backup: &State) {
         self.state = backup.clone();
         let (node, address) = (self.node(0), ([192, 0, 2, 1], 2377).into());
         self.write(|tx| control::force_new_cluster(tx, &node, 1, address))

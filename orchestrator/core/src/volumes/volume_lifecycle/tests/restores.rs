@@ -83,7 +83,7 @@ impl Site {
         Catalog::new(&self.listed, Vec::new())
     }
 
-    fn repositories(&self) -> [Contents; 1] {
+    pub(super) fn repositories(&self) -> [Contents; 1] {
         [Contents {
             secret: "offsite".to_owned(),
             location: read_repository(&self.bench.state, "offsite")
@@ -121,7 +121,7 @@ impl Site {
     }
 
     /// The snapshot that a volume was last saved to or restored from.
-    fn last(&self, name: &str) -> String {
+    pub(super) fn last(&self, name: &str) -> String {
         self.bench.volume(name).backups.last.clone().unwrap().id
     }
 
@@ -217,6 +217,7 @@ impl Site {
                     snapshots,
                     message: String::new(),
                     pause: None,
+                    flaw: None,
                 }
             }
         })

@@ -166,7 +166,7 @@ impl Restic {
         Self { transfer, ..self }
     }
 
-    /// Makes listings read every snapshot from the repository.
+    /// Makes listings and restores read everything from the repository.
     #[must_use]
     pub fn without_cache(mut self) -> Self {
         self.uses_cache = false;
@@ -211,6 +211,7 @@ impl Restic {
     pub async fn restore(&self, id: &str, target: Tree) -> Result<()> {
         let mut arguments = vec!["restore", "--no-lock", id, "--target", "."];
         arguments.extend((self.version >= FIRST_WITH_SPARSE).then_some("--sparse"));
+        arguments.extend((!self.uses_cache).then_some("--no-cache"));
         let run = Run::new(&arguments, self.transfer).within(target.clone(), View::Write);
         let exit = self.attempt(&run).await?;
         exit.check()?;
@@ -317,6 +318,12 @@ impl Restic {
             );
         }
         Ok(())
+    }
+
+    /// Checks that the repository has all files that its snapshots need, without reading their
+    /// data. It takes no lock, so it can fail if another node prunes meanwhile.
+    pub async fn check(&self) -> Result<()> {
+        self.read(&["check"], self.transfer).await?.check()
     }
 
     async fn read_config(&self) -> Result<Exit> {

@@ -54,9 +54,16 @@ async fn back_up(
         output::diagnostic(notice);
     }
     let id = &accepted.id;
-    plans::watch_accepted(client, format!("{path}/plans/{id}")).await?;
+    let watched = plans::watch_accepted(client, format!("{path}/plans/{id}")).await;
     let name = name.map(|name| format!(" {name}")).unwrap_or_default();
     let project = &project.name;
+    if let Err(error) = watched {
+        ensure!(
+            error.is::<plans::Interrupted>(),
+            "{error:#}\nBackup{name} of {project} is incomplete (ID {id:.12})"
+        );
+        return Err(error);
+    }
     Ok(output::line(&format!(
         "Backup{name} of {project} is complete (ID {id:.12})"
     ))?)

@@ -42,7 +42,10 @@ pub async fn run(client: &Client, project: &str, args: &ComposeRestore) -> Resul
     };
     let plan = format!("{path}/plans/{}", accepted.id);
     let success = if args.undo {
-        format!("Undid the restore of {project}")
+        format!(
+            "Undid the restore of {project}. \"{}\" lists the replaced data",
+            hint::compose(project, "backup ls")
+        )
     } else {
         format!(
             "Restored {project}. The replaced data is kept. To undo this, run \"{}\"",

@@ -67,6 +67,10 @@ async fn list(client: &Client, sleep: &Sleep, args: &StackPrune) -> Result<Optio
         ));
         return Ok(None);
     }
+    if let Some(reason) = &project.kept_because {
+        output::diagnostic(&format!("Keeping {name}: {reason}"));
+        return Ok(None);
+    }
     output::line(&format!("{name}: {}", view::sleep_state(sleep)))?;
     let mut found = StackVolumes::default();
     if args.volumes {

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use orch_project::Names;
 use orch_project::labels::{NO_BACKUP, ONE_OFF};
 use orch_project::record::OwnedVolume;
 
+use super::repositories::default_repository;
+use super::tracking::obstacle;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::files::FilesMode;
-use crate::objects::options::volumes::Policy;
+use crate::objects::options::volumes::{MOUNTS, POLICY, Policy};
 use crate::objects::token::stack_of;
 use crate::objects::volume::CopyStatus;
 use crate::objects::{Service, Stack};
 use crate::store::State;
-use crate::volumes::volume_lifecycle::{default_repository, obstacle};
-
-const EXTERNAL: &str = "it is external, so \"orchctl volume\" backs it up and restores it";
 
 /// What a backup does with a volume or a host path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Coverage {
+pub(crate) enum Coverage {
     /// It goes to the repository of this secret.
     Saved(String),
     /// It has no data yet.
@@ -26,38 +26,26 @@ pub(super) enum Coverage {
     /// It is a directory that becomes data with its first write. In a new deployment, a backup may
     /// have that data already.
     Unwritten,
-    /// It should be saved, but has no repository.
-    Unprotected,
-    /// It cannot or must not be saved, for this reason.
+    /// It cannot be saved, although the project has not opted out. With the reason and the remedy.
+    Missing(String),
+    /// It is not meant to be saved, for this reason.
     LeftOut(String),
 }
 
 /// By the name of each volume or the path on its host. Directories that always have the project's
 /// files are not data.
-pub(super) fn survey(state: &State, stack: &Stack) -> BTreeMap<String, Coverage> {
+pub(crate) fn survey(state: &State, stack: &Stack) -> BTreeMap<String, Coverage> {
     let services = state.stack_services(&stack.name).map(AsRef::as_ref);
     let services = Vec::from_iter(services.filter(|of| !of.spec.labels.contains_key(ONE_OFF)));
     let mut found = BTreeMap::new();
-    for mount in services
-        .iter()
-        .flat_map(|of| &of.spec.task.container.mounts)
-    {
-        let (name, reason) = match &mount.source {
-            _ if !mount.holds_state() => continue,
-            MountSource::Bind { path, .. } => (path, "it is a host path, and not a volume"),
-            MountSource::Volume {
-                name: Some(name),
-                labels,
-                ..
-            } if stack_of(labels) != Some(&stack.name) => (name, EXTERNAL),
-            MountSource::Volume { .. } | MountSource::Tmpfs { .. } => continue,
-        };
-        found.insert(name.clone(), Coverage::LeftOut(reason.to_owned()));
+    for (name, uses) in Uses::outside(stack, &services) {
+        found.insert(name.clone(), uses.coverage(state, &name));
     }
     for (name, kind) in &stack.record.volumes {
         let uses = Uses::of(stack, &services, name);
-        let coverage = if *kind == OwnedVolume::External {
-            Coverage::LeftOut(EXTERNAL.to_owned())
+        let is_former = stack.record.successor(name, &stack.name) != name;
+        let coverage = if *kind == OwnedVolume::External || is_former {
+            continue;
         } else if matches!(kind, OwnedVolume::Directory(_)) && !uses.is_data(state, name) {
             let mut modes = uses.mounts.iter().filter_map(|mount| mount.files());
             if !modes.any(|files| files.mode == FilesMode::Auto) {
@@ -72,6 +60,25 @@ pub(super) fn survey(state: &State, stack: &Stack) -> BTreeMap<String, Coverage>
         found.insert(name.clone(), coverage);
     }
     found
+}
+
+/// The volumes that a backup of the project saves.
+pub(crate) fn saved(survey: &BTreeMap<String, Coverage>) -> Names {
+    let saved = survey
+        .iter()
+        .filter(|(_, it)| matches!(it, Coverage::Saved(_)));
+    saved.map(|(name, _)| name.clone()).collect()
+}
+
+/// Why it cannot save the rest, by name.
+pub(crate) fn missing(survey: &BTreeMap<String, Coverage>) -> BTreeMap<&String, &String> {
+    let mut missing = BTreeMap::new();
+    for (name, coverage) in survey {
+        if let Coverage::Missing(reason) = coverage {
+            missing.insert(name, reason);
+        }
+    }
+    missing
 }
 
 /// The project's services that mount one volume.
@@ -96,6 +103,34 @@ impl<'a> Uses<'a> {
         uses
     }
 
+    /// The host paths and the external volumes that a project writes to.
+    fn outside(stack: &Stack, services: &[&'a Service]) -> BTreeMap<String, Self> {
+        let mut found = BTreeMap::<_, Self>::new();
+        for &service in services {
+            let member = stack.record.services.get(&service.spec.name);
+            let slots = member.iter().flat_map(|member| &member.slots);
+            let slots = Vec::from_iter(slots.copied());
+            let mounts = service.spec.task.container.mounts.iter();
+            for mount in mounts.filter(|mount| mount.holds_state()) {
+                let names = match &mount.source {
+                    MountSource::Bind { path, .. } => Names::from([path.clone()]),
+                    MountSource::Volume { labels, .. } if stack_of(labels) != Some(&stack.name) => {
+                        let slots = slots.iter().chain(slots.is_empty().then_some(&1));
+                        let names = slots.filter_map(|slot| service.volume_name(mount, *slot));
+                        names.collect()
+                    }
+                    MountSource::Volume { .. } | MountSource::Tmpfs { .. } => continue,
+                };
+                for name in names {
+                    let uses = found.entry(name).or_default();
+                    uses.services.push(service);
+                    uses.mounts.push(mount);
+                }
+            }
+        }
+        found
+    }
+
     /// Whether a directory has more than the project's files.
     fn is_data(&self, state: &State, name: &str) -> bool {
         let mut nodes = state.nodes();
@@ -108,40 +143,53 @@ impl<'a> Uses<'a> {
     }
 
     fn coverage(&self, state: &State, name: &str) -> Coverage {
-        let has_driver =
+        let is_outside =
             |mount: &&Mount| mount.local_volume().is_none() || mount.has_driver_options();
-        let exemptions = self.services.iter().map(|service| exemption(service));
+        let is_outside = self.mounts.iter().any(is_outside);
+        let exemptions = self.services.iter().map(|it| exemption(it, is_outside));
         let exemption = Option::<Vec<_>>::from_iter(exemptions).and_then(|mut all| all.pop());
         let mut options = self.services.iter().map(|of| &of.spec.options().volumes);
         let record = state.volume_by_name(name);
-        if self.mounts.iter().any(has_driver) {
-            Coverage::LeftOut("its driver keeps the data outside of the engine".to_owned())
-        } else if let Some(reason) = exemption {
+        let missing = |reason: &str, remedy: &str| {
+            Coverage::Missing(format!(
+                "{reason}. {remedy}, or give its service \"x-orch: {{backup: false}}\""
+            ))
+        };
+        if let Some(reason) = exemption {
             Coverage::LeftOut(reason)
+        } else if is_outside {
+            let remedy =
+                format!("Move the data into a plain volume, label its service {MOUNTS}=prefer");
+            missing("its data is in a host path or with a driver", &remedy)
+        } else if let Some(what) = self.services.iter().find_map(|it| obstacle(&it.spec)) {
+            missing(&format!("it belongs to {what}"), "Use replicas")
         } else if !is_used(state, name) {
             Coverage::Unused
         } else if let Some(repository) = record.and_then(|of| default_repository(state, of)) {
             Coverage::Saved(repository)
         } else if record.is_none() && options.any(|options| options.has_backups()) {
-            Coverage::LeftOut("each node has a copy of its own".to_owned())
+            missing("each node has a copy of its own", "Run one task at a time")
+        } else if self.services.is_empty() && record.is_none_or(|of| of.backups.first.is_none()) {
+            Coverage::LeftOut("its removed service had no backups".to_owned())
         } else {
-            Coverage::Unprotected
+            let remedy = "Deploy it with \"--backup @daily --backup-to SECRET\"";
+            missing("no repository is set", remedy)
         }
     }
 }
 
-/// Why a service's volumes are not expected to have backups.
-fn exemption(service: &Service) -> Option<String> {
+/// How a service has opted out of backups, for data that `is_outside` of the engine or in it.
+fn exemption(service: &Service, is_outside: bool) -> Option<String> {
     let (spec, name) = (&service.spec, &service.spec.name);
     let options = &spec.options().volumes;
-    if options.has_backups() {
+    if is_outside && options.mounts == Some(Policy::Prefer) {
+        Some(format!("{name} has {MOUNTS}=prefer"))
+    } else if options.has_backups() {
         None
     } else if spec.labels.contains_key(NO_BACKUP) {
         Some(format!("{name} opts out of backups"))
-    } else if options.policy == Some(Policy::Prefer) {
-        Some(format!("{name} has orch.volumes=prefer"))
     } else {
-        obstacle(spec).map(|what| format!("backups cannot be used with {what}"))
+        (options.policy == Some(Policy::Prefer)).then(|| format!("{name} has {POLICY}=prefer"))
     }
 }
 
