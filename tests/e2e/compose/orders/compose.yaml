@@ -1,6 +1,6 @@
 name: orders
 x-orch:
-  backup: {to: offsite}
+  backup: {schedule: "@yearly", to: offsite}
 services:
   db:
     image: redis:7
