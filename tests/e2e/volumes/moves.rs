@@ -126,7 +126,7 @@ fn only_orchctl_deletes(operator: &Operator<'_>, source: Host, target: Host) -> 
         &format!("{proxied} volume prune -af; {proxied} volume ls"),
         &["local     files"],
     )?;
-    operator.run("orchctl volume rm --old-copies files")?;
+    operator.run("orchctl volume rm -y --old-copies files")?;
     operator.will_say(
         &format!("echo $({} volume ls -q | wc -l) volumes", engine(source)),
         &["0 volumes"],

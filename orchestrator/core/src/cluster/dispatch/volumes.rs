@@ -44,7 +44,8 @@ pub(super) fn affected(state: &State, before: &State) -> Vec<NodeId> {
         }
     }
     let changed = state.changed_operations(before);
-    let changed = changed.filter(|change| !change.is_alike(|a, b| a.phase == b.phase));
+    let changed =
+        changed.filter(|change| !change.is_alike(|a, b| a.phase == b.phase && a.work == b.work));
     let has_other_files = state.changed_files(before).next().is_some();
     let with_secrets = state.operations().filter(|_| has_other_files);
     let operations = changed

@@ -8,10 +8,13 @@ use crate::objects::task::ContainerSpec;
 /// Succeeds if no server runs, or if it is a cache or has an append-only file. `SAVE` would block
 /// the clients, and the first `BGSAVE` may only find one that began before the last writes.
 pub const SAVE: &str = r#"
-grep -qsE '^(redis|valkey)-server' /proc/[0-9]*/comm || exit 0
+for file in /proc/[0-9]*/comm; do
+    read -r name <"$file" && case $name in redis-server | valkey-server) server=$file ;; esac
+done 2>/dev/null
+[ -n "$server" ] || exit 0
 cli=$(command -v redis-cli || command -v valkey-cli) || { echo 'it has no redis-cli'; exit 1; }
 ask() { "$cli" -p "$ORCH_PORT" "$@" 2>&1; }
-has() { ask INFO persistence | grep -q "^$1"; }
+has() { case $(ask INFO persistence) in *"$1"*) ;; *) false ;; esac; }
 settle() { while has rdb_bgsave_in_progress:1; do sleep 0.1; done; }
 for password in "$ORCH_PASSWORD" "$REDIS_PASSWORD" "$VALKEY_PASSWORD" \
     "$(cat "${REDIS_PASSWORD_FILE:-/dev/null}")"
@@ -24,7 +27,7 @@ fi
 if has aof_enabled:1 || has 'rdb_changes_since_last_save:0'; then exit 0; fi
 [ "$(ask CONFIG GET save)" != save ] || exit 0
 settle
-ask BGSAVE | grep -q 'Background sav' || { echo 'it has refused BGSAVE'; exit 1; }
+case $(ask BGSAVE) in *'Background sav'*) ;; *) echo 'it has refused BGSAVE'; exit 1 ;; esac
 settle
 has rdb_last_bgsave_status:ok || { echo 'its BGSAVE has failed'; exit 1; }
 "#;

@@ -154,7 +154,7 @@ async fn list(client: &Client, format: Option<&str>, quiet: bool) -> Result<()> 
 async fn confirm_loss(client: &Client, names: &[String]) -> Result<()> {
     let mut losses = Vec::new();
     for name in names {
-        let volume: Volume = get(client, name).json().await?;
+        let volume: Volume = get(client, name).query("live", "true").json().await?;
         for copy in volume.copies.iter().filter(|copy| copy.replaced) {
             let since = copy.unused_since.as_deref().unwrap_or_default();
             let ago = view::ago(since, Timestamp::now()).to_lowercase();

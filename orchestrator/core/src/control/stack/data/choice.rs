@@ -184,28 +184,30 @@ impl<'a> Chooser<'a, '_> {
     /// data goes before the first backup of an empty one.
     fn last(&self, name: &str, notices: &mut Vec<String>) -> Result<Option<Stored<'a>>, String> {
         let (state, mut picks) = (self.state, Vec::new());
-        let mut removed = None;
+        let mut doubt = None;
         for volume in self.generations(name) {
             match defaults::pick(state, self.repositories, volume, None) {
                 Ok(pick) if defaults::is_given_up(state, pick.chosen.snapshot) => {
-                    removed = Some(pick.chosen.snapshot);
+                    let last = pick.chosen.snapshot.describe();
+                    doubt = Some(format!(
+                        "the data of volume {name} was removed after {last}, and hardly any was \
+                         saved since"
+                    ));
                 }
                 Ok(pick) => picks.push(pick),
                 Err(NoChoice::Missing(_)) => {}
-                Err(NoChoice::Doubt(doubt)) => return Err(doubt),
+                Err(NoChoice::Doubt(reason)) if volume == name => return Err(reason),
+                Err(NoChoice::Doubt(reason)) => doubt = Some(reason),
             }
         }
         let last = picks.into_iter().max_by_key(|pick| {
             let snapshot = pick.chosen.snapshot;
             (!snapshot.is_of_beginning(), snapshot.time)
         });
-        if let Some(removed) = removed
+        if let Some(doubt) = doubt
             && last.iter().all(|it| it.chosen.snapshot.is_of_beginning())
         {
-            return Err(format!(
-                "the data of volume {name} was removed after {}, and hardly any was saved since",
-                removed.describe()
-            ));
+            return Err(doubt);
         }
         let notes = last.iter().flat_map(|pick| &pick.chosen.notes);
         notices.extend(notes.map(|note| format!("{name}: {note}")));
