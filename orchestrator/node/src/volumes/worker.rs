@@ -34,7 +34,7 @@ const MAX_PRE_COPIES: usize = 3;
 /// A pass that is this short leaves little for the final one.
 const SHORT_PASS: Duration = Duration::from_secs(4);
 /// Pause between two passes while the leader waits for replacements or jobs.
-pub(super) const CATCH_UP_INTERVAL: Duration = Duration::from_secs(30);
+const CATCH_UP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One operation on its worker.
 pub(super) struct Worker {

@@ -238,7 +238,14 @@ async fn preview(
                 .map_or(RestoreSource::Undo, RestoreSource::Kept),
         };
         let point = restore_of(&caller, stack.clone(), order.clone()).point(&project);
-        let preview = preview_point(&state, &point.cloned().unwrap_or_default(), order);
+        let point = point.cloned().unwrap_or_default();
+        if request.with_deployment && point.deployment.is_none() {
+            return Err(ApiError::bad_request(
+                "replaced data has a deployment only if a restore has changed that too: leave out \
+                 --with-deployment",
+            ));
+        }
+        let preview = preview_point(&state, &point, order);
         (state, preview)
     };
     let restore = restore_of(&caller, stack, preview.order.clone());

@@ -81,11 +81,9 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Whether the record shows the end of its checkpoint, and no restore needs the snapshots.
+    /// Whether the record shows the end of the backup, and no restore needs the snapshots.
     pub fn is_due(&self, record: &Volume) -> bool {
-        record.operation.as_ref() != Some(&self.operation)
-            && !record.backups.is_being_read
-            && record.backups.checkpoint.is_none()
+        record.operation.as_ref() != Some(&self.operation) && !record.backups.is_being_read
     }
 
     /// The snapshots of a volume by this writer that nothing keeps.
@@ -95,7 +93,7 @@ impl Retention {
         writer: &ClusterId,
         record: &Volume,
     ) -> Vec<&'a VolumeSnapshot> {
-        if !self.is_due(record) || catalog.gap().is_some() {
+        if !self.is_due(record) || record.backups.checkpoint.is_some() || catalog.gap().is_some() {
             return Vec::new();
         }
         let mut own = Vec::from_iter(catalog.of(&record.name));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use orch_common::labels::endpoint::PRIMARY;
 use orch_project::Names;
 
 use super::backups::{self, Order};
@@ -39,10 +40,13 @@ pub(super) fn begin(
             results.insert(volume.name.clone(), Err(reason));
             continue;
         }
-        let together = backups::companions(tx, &volume, |other| names.contains(&other.name));
-        let method = method(tx, &volume, &together, purpose);
+        let mut together = backups::companions(tx, &volume, |other| names.contains(&other.name));
+        let mut method = method(tx, &volume, &together, purpose);
+        let is_paused = pauses(tx, &volume);
+        if is_paused {
+            take_along(tx, &volume, names, &mut together, &mut method);
+        }
         // A repository that a backup of this freeze creates exists when the freeze ends.
-        let is_paused = method.consistency == Consistency::Pause;
         if is_being_created(tx, &method.repository) && (!is_paused || paused.is_empty()) {
             continue;
         }
@@ -64,9 +68,48 @@ pub(super) fn begin(
     results
 }
 
-/// Whether a volume takes part in its checkpoint's freeze.
+/// Whether a volume takes part in its checkpoint's freeze. The members of a replicated database do
+/// not: they would elect another primary if one of them resumed long after the others.
 pub(super) fn pauses(state: &State, volume: &Volume) -> bool {
+    let mut services = volume
+        .users
+        .iter()
+        .filter_map(|it| state.service(&it.service));
     backups::method(state, volume).consistency == Consistency::Pause
+        && !services.any(|service| service.spec.labels.contains_key(PRIMARY))
+}
+
+/// Adds those of `names` in the volume's group whose services have other limits or rules. Two
+/// backups that freeze one container would thaw it for each other.
+fn take_along(
+    state: &State,
+    volume: &Volume,
+    names: &Names,
+    together: &mut Names,
+    method: &mut BackupMethod,
+) {
+    for other in Group::of(state, [&volume.name]).volumes() {
+        let own = backups::method(state, other);
+        if names.contains(&other.name)
+            && pauses(state, other)
+            && other.owner() == volume.owner()
+            && unreadable(state, other).is_none()
+            && !backups::has_driver_options(state, other)
+            && default_repository(state, other).as_ref() == Some(&method.repository)
+            && together.insert(other.name.clone())
+        {
+            method.max_pause = method.max_pause.min(own.max_pause);
+            // Without rules, all snapshots stay.
+            if own.keep.is_empty() || method.keep.is_empty() {
+                method.keep.clear();
+                continue;
+            }
+            for (period, count) in own.keep {
+                let kept = method.keep.entry(period).or_default();
+                *kept = count.max(*kept);
+            }
+        }
+    }
 }
 
 fn method(state: &State, volume: &Volume, together: &Names, purpose: Purpose) -> BackupMethod {
@@ -112,18 +155,27 @@ pub(super) fn has_room(state: &State, names: &Names) -> bool {
 
 /// The volumes that a schedule saves together with one that is due: those of its project that are
 /// due too or have the same schedule, and those that an automatic recovery needs from one instant.
+/// `None` while one of them is being saved, or else the two could take turns for ever. An automatic
+/// recovery cannot afford that wait.
 pub(super) fn scheduled_with(
     state: &State,
     stack: &Stack,
     volume: &Volume,
     is_due: impl Fn(&Volume) -> bool,
-) -> Names {
+) -> Option<Names> {
     let text = |of| backups::schedule(state, of, BACKUP).map(|(text, _)| text);
     let saved = coverage::saved(&coverage::survey(state, stack));
     let others = saved.iter().filter_map(|name| state.volume(name));
-    let others = others.map(AsRef::as_ref).filter(|other| {
-        (is_due(other) || text(other) == text(volume))
-            && unreadable(state, other).is_none()
+    let others = others.map(AsRef::as_ref);
+    let others = others.filter(|other| is_due(other) || text(other) == text(volume));
+    let mut running = others
+        .clone()
+        .filter_map(|it| state.operation(it.operation.as_ref()?));
+    if volume.lease.is_none() && running.any(|it| it.backup().is_some()) {
+        return None;
+    }
+    let others = others.filter(|other| {
+        unreadable(state, other).is_none()
             && !is_being_created(state, &backups::method(state, other).repository)
             && backups::is_settled(state, &Group::of(state, [&other.name]))
     });
@@ -132,7 +184,7 @@ pub(super) fn scheduled_with(
         names.insert(member.name.clone());
         names.extend(backups::companions(state, member, |it| it.lease.is_some()));
     }
-    names
+    Some(names)
 }
 
 /// Begins a scheduled checkpoint. Returns the same as [`begin`].
@@ -194,7 +246,10 @@ pub(super) fn coordinate(tx: &mut Tx<'_>, operation: &Operation) {
         return;
     };
     let members = Vec::from_iter(operations(tx, set.id.as_str()).cloned());
-    let is_up = |it: &&Arc<Operation>| tx.node(&it.worker).is_some_and(|node| node.may_serve());
+    let is_up = |it: &&Arc<Operation>| {
+        tx.node(&it.worker)
+            .is_some_and(|node| node.may_serve() && node.unfit.is_none())
+    };
     let steps = members.iter().filter(is_up).filter_map(|it| it.freeze());
     let (reached, next) = match steps.min() {
         Some(Freeze::Ready) => (Freeze::Ready, Freeze::Due),

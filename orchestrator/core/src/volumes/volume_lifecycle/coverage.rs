@@ -113,7 +113,9 @@ impl<'a> Uses<'a> {
             let mounts = service.spec.task.container.mounts.iter();
             for mount in mounts.filter(|mount| mount.holds_state()) {
                 let names = match &mount.source {
-                    MountSource::Bind { path, .. } => Names::from([path.clone()]),
+                    MountSource::Bind { .. } => {
+                        Names::from_iter(mount.written_host_path().map(str::to_owned))
+                    }
                     MountSource::Volume { labels, .. } if stack_of(labels) != Some(&stack.name) => {
                         let slots = slots.iter().chain(slots.is_empty().then_some(&1));
                         let names = slots.filter_map(|slot| service.volume_name(mount, *slot));

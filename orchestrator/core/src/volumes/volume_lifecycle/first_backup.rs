@@ -160,9 +160,11 @@ fn save(tx: &mut Tx<'_>, volume: &Volume, waits: &mut Waits) -> Result<(), Strin
     let mut method = backups::method(tx, volume);
     // It displaces no snapshot, because the user may be trying one after the other.
     method.keep.clear();
-    // Only a backup lets the choice of a restore outlive the cluster, which is worth a stop.
+    // Only a backup lets a restore or its undo outlive the cluster, which is worth a stop.
+    let is_replaced = volume.backups.last.is_some() && !volume.old_copies.is_empty();
     let is_restored = volume.timeline().is_some_and(|it| it.parent().is_some());
-    if method.consistency == Consistency::Stop && !is_restored {
+    let is_unsaved = is_restored || (is_replaced && last_backup(volume).is_none());
+    if method.consistency == Consistency::Stop && !is_unsaved {
         change(tx, &volume.name, |_, volume| skip(volume));
         return Ok(());
     }

@@ -97,7 +97,7 @@ use crate::volumes::volume_binding::Group;
 pub(crate) enum Need {
     /// A node with room for its tasks and for another move.
     Target,
-    /// The end of the operation that creates its repository, or of other checkpoints on its node.
+    /// The end of the operation that creates its repository, or of other backups that go first.
     Repository,
     /// The end of the operations on the volume that it is copied from.
     CloneSource,

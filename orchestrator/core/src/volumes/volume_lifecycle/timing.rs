@@ -100,10 +100,10 @@ fn begin(tx: &mut Tx<'_>, volume: &Volume) -> BTreeMap<String, Result<CopyId, St
     }
     if let Some(stack) = backups::project_of(tx, volume).cloned() {
         let names = checkpoints::scheduled_with(tx, &stack, volume, |it| is_due(it, now));
-        if !checkpoints::has_room(tx, &names) {
-            return BTreeMap::new();
-        }
-        return checkpoints::begin_scheduled(tx, &stack, &names);
+        return match names.filter(|names| checkpoints::has_room(tx, names)) {
+            Some(names) => checkpoints::begin_scheduled(tx, &stack, &names),
+            None => BTreeMap::new(),
+        };
     }
     // An automatic recovery needs backups of one instant.
     let together = backups::companions(tx, volume, |it| is_due(it, now) || it.lease.is_some());

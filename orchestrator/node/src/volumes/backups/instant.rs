@@ -11,7 +11,7 @@ use super::freeze::Pause;
 use crate::volumes::layout::sync_file_system;
 use crate::volumes::on_disk;
 use crate::volumes::transfer::copier::Copier;
-use crate::volumes::worker::{CATCH_UP_INTERVAL, Worker};
+use crate::volumes::worker::Worker;
 
 /// How long frozen tasks wait for the other nodes of their checkpoint. That outlasts an election.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -40,16 +40,14 @@ impl Worker {
     /// Completes a local copy while every container with one of the volumes is frozen.
     pub(crate) async fn copy_paused(&self, limit: Duration) -> Result<Captured> {
         let (mut copiers, ..) = self.pre_copy(true).await?;
-        let mut flaw = self.save_memory().await;
+        let flaw = self.save_memory().await;
         if self.freeze().is_some() {
             let ready = OperationEvent::Reached(Freeze::Ready);
             self.report(Phase::Preparing, ready).await;
             let waiting = || "waiting for the project's other volumes".to_owned();
-            let due = || timeout(CATCH_UP_INTERVAL, self.reach_freeze(Freeze::Due));
-            while self.with_progress(waiting, due()).await.is_err() {
-                flaw = self.save_memory().await;
-                self.pass(&mut copiers, "catching up", false).await?;
-            }
+            // A pass during this wait would keep the others' tasks frozen until it has ended.
+            self.with_progress(waiting, self.reach_freeze(Freeze::Due))
+                .await;
         }
         let (names, mut permits) = (&self.operation.copied_volumes(), Vec::new());
         for name in names {

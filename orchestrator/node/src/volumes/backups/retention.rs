@@ -173,7 +173,13 @@ impl Volumes {
             record.is_some_and(|record| retention.is_due(record))
                 && !assignment.retention_disturbs_restore(&self.node, name, pruned)
         };
-        due.retain(|name, retention| may_delete(&self.assignment(), name, retention));
+        // The next checkpoint does not interrupt it, or a short schedule would never let it end.
+        due.retain(|name, retention| {
+            let assignment = self.assignment();
+            let mut record = assignment.volumes.get(name).into_iter();
+            may_delete(&assignment, name, retention)
+                && record.all(|it| it.backups.checkpoint.is_none())
+        });
         if due.is_empty() {
             return;
         }

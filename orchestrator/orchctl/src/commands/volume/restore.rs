@@ -47,8 +47,10 @@ pub(super) fn encode_companions(companions: &BTreeMap<String, String>) -> String
 /// `None` if that cannot be told here. The node that restores it then chooses, or says why not.
 async fn choose(client: &Client, args: &VolumeRestore) -> Result<Option<VolumeSnapshot>> {
     let name = &args.name;
-    let Ok(listed) = snapshots::fetch(client, Some(name), args.from.as_deref()).await else {
-        return Ok(None);
+    // Only the listing says which volumes must come along.
+    let listed = match snapshots::fetch(client, Some(name), args.from.as_deref()).await {
+        Err(_) if args.new_name.is_some() => return Ok(None),
+        listed => listed?,
     };
     let mut matching = listed.snapshots.clone();
     match (&args.snapshot, listed.doubts.get(name)) {

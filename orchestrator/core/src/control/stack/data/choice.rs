@@ -16,7 +16,7 @@ use crate::objects::{HistoryEntry, Stack};
 use crate::store::State;
 use crate::volumes::snapshots::{Checkpoint, NoChoice, Relation, VolumeSnapshot};
 use crate::volumes::volume_lifecycle::coverage::{Coverage, survey};
-use crate::volumes::volume_lifecycle::defaults::{self, Contents};
+use crate::volumes::volume_lifecycle::defaults::{self, Contents, Pick};
 
 /// A snapshot with its repository.
 type Stored<'a> = (&'a Contents, &'a VolumeSnapshot);
@@ -200,12 +200,16 @@ impl<'a> Chooser<'a, '_> {
                 Err(NoChoice::Doubt(reason)) => doubt = Some(reason),
             }
         }
-        let last = picks.into_iter().max_by_key(|pick| {
+        // A volume that is full gets such backups too, as after an undo.
+        let has_only_begun = |pick: &Pick<'_>| {
             let snapshot = pick.chosen.snapshot;
-            (!snapshot.is_of_beginning(), snapshot.time)
-        });
+            let all = pick.contents.catalog.of(&snapshot.volume).iter();
+            snapshot.is_of_beginning() && all.filter(|it| it.is_complete).count() == 1
+        };
+        let rank = |pick: &Pick<'_>| (!has_only_begun(pick), pick.chosen.snapshot.time);
+        let last = picks.into_iter().max_by_key(rank);
         if let Some(doubt) = doubt
-            && last.iter().all(|it| it.chosen.snapshot.is_of_beginning())
+            && last.iter().all(has_only_begun)
         {
             return Err(doubt);
         }

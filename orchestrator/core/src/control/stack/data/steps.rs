@@ -210,8 +210,11 @@ fn replace(
         return Ok(false);
     }
     if let Some(origin) = &restore.rollback {
-        last.deployment
-            .get_or_insert_with(|| present_deployment(tx, &stored.stack));
+        // The data of earlier points is later than the code that comes now, too.
+        let present = present_deployment(tx, &stored.stack);
+        for point in stack.earlier_points.iter_mut().chain([&mut **last]) {
+            point.deployment.get_or_insert_with(|| present.clone());
+        }
         tx.put(stack);
         let changes = set_specs(tx, &stored.stack, &input.services)?;
         history::begin_rollback(tx, stored, origin.clone(), changes);

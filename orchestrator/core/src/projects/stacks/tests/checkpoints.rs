@@ -1,5 +1,6 @@
 //! Checkpoints by schedule, their shared freeze, their retention, and restore points.
 
+use orch_common::labels::endpoint::PRIMARY;
 use orch_project::data::RestoreSource;
 
 use super::data_world::Shop;
@@ -12,7 +13,7 @@ use crate::objects::freeze::Freeze;
 use crate::objects::mount::MountSource;
 use crate::objects::node::NodeState;
 use crate::objects::operation::{OperationEvent, Phase, VolumeReport};
-use crate::objects::options::volumes::{BACKUP, MAX_PAUSE, MOUNTS};
+use crate::objects::options::volumes::{BACKUP, KEEP, MAX_PAUSE, MOUNTS};
 use crate::testing::fixture::faults::with_mount;
 use crate::volumes::snapshots::{Retention, Rules};
 use crate::volumes::volume_lifecycle::{self, recovery_plan};
@@ -111,6 +112,46 @@ fn freeze_waits_neither_for_a_failed_backup_nor_for_a_node_that_is_down() {
         shop.work(&[0]);
         assert_eq!(last(&shop), (false, 2));
     }
+}
+
+#[test]
+fn group_is_one_backup_despite_other_rules_and_a_replicated_database_is_saved_beside_the_freeze() {
+    let mut shop = Shop::new();
+    let db = with_labels(shop.service("db", 0), &[(KEEP, "last=2,daily=3")]);
+    let mut worker = with_labels(shop.service("worker", 0), &[(KEEP, "last=5")]);
+    let mut shared = db.task.container.mounts[0].clone();
+    shared.target = "/shared".to_owned();
+    worker.task.container.mounts.push(shared);
+    let web = with_labels(shop.service("web", 1), &[(PRIMARY, "exec:true")]);
+    let web = with_mount(web, MountSource::bind("/etc/timezone".to_owned()));
+    shop.deploy(vec![db, worker, web]);
+    let id = shop.begin_backup("").unwrap();
+    let state = shop.world.bench.state.clone();
+    assert_eq!(
+        (state.operations().count(), steps(&shop)),
+        (2, [None, None])
+    );
+    let group = state.operations().find(|it| it.volumes.len() == 4).unwrap();
+    let rules = Rules::from([("daily".to_owned(), 3), ("last".to_owned(), 5)]);
+    assert_eq!(group.backup().unwrap().method.keep, rules);
+    shop.finish(&id);
+}
+
+#[test]
+fn short_schedule_waits_for_the_slowest_volume_and_stays_complete() {
+    let mut shop = scheduled();
+    next_hour(&mut shop);
+    shop.work(&[0]);
+    next_hour(&mut shop);
+    assert_eq!(shop.world.bench.state.operations().count(), 1);
+    shop.work(&[1, 0]);
+    let contents = shop.contents();
+    let all = checkpoints(&shop.world.bench.state, SHOP, &contents);
+    let scheduled = all.iter().filter(|it| it.first().set().is_some());
+    assert_eq!(
+        Vec::from_iter(scheduled.map(|it| it.is_complete())),
+        [true; 2]
+    );
 }
 
 #[test]
@@ -215,6 +256,26 @@ fn undo_reaches_todays_data_after_any_number_of_restores_and_loses_nothing_itsel
     );
     shop.undo();
     assert_eq!(shop.copies(), states[0]);
+}
+
+#[test]
+fn restore_point_brings_its_code_back_if_a_later_restore_has_rolled_that_back() {
+    let mut shop = Shop::new();
+    shop.back_up("safe");
+    shop.deploy(shop.version("v2"));
+    let today = shop.copies();
+    restore(&mut shop, "safe");
+    let id = shop.begin_restore("safe", true).unwrap();
+    shop.finish(&id);
+    shop.report_disks();
+    let id = shop
+        .restore_from(RestoreSource::Kept(today[0].to_string()))
+        .unwrap();
+    shop.finish(&id);
+    assert_eq!(
+        (shop.copies(), shop.running().as_str()),
+        (today, "db web:v2")
+    );
 }
 
 #[test]
