@@ -251,11 +251,8 @@ impl Prepared {
         let directories = project.directories_of(&selected);
         let mut outline = changed_outline(&project, &stack, &plan, &deployed, home.as_ref());
         outline.extend(project.coverage(&plan).gaps(&selected));
-        outline.extend(empty_volumes(
-            &(&selected - &stored.record.restored),
-            &plan,
-            &deployed,
-        ));
+        let unrestored = &selected - &stored.record.restored;
+        outline.extend(empty_volumes(&unrestored, &plan, &deployed));
         let prepared = Self {
             given_paths: GivenPaths::find(&project, &stack, &plan, &deployed, home.as_ref()),
             project,
