@@ -75,6 +75,8 @@ fn volume_without_a_repository_makes_the_backup_incomplete_unless_its_service_op
 #[test]
 fn stopped_service_is_saved_without_its_hook() {
     let mut shop = Shop::new();
+    // Otherwise it would wait for the backup that creates the repository.
+    shop.back_up("");
     let hook = [
         ("orch.volumes.consistency", "hook"),
         ("orch.volumes.backup.hook", "dump"),

@@ -117,6 +117,7 @@ fn freeze_waits_neither_for_a_failed_backup_nor_for_a_node_that_is_down() {
 #[test]
 fn group_is_one_backup_despite_other_rules_and_a_replicated_database_is_saved_beside_the_freeze() {
     let mut shop = Shop::new();
+    shop.back_up("");
     let db = with_labels(shop.service("db", 0), &[(KEEP, "last=2,daily=3")]);
     let mut worker = with_labels(shop.service("worker", 0), &[(KEEP, "last=5")]);
     let mut shared = db.task.container.mounts[0].clone();
