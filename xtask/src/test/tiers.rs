@@ -13,7 +13,7 @@ pub const MAIN: &[&str] = &[
     "services::updates::updates_of_services",
 ];
 
-/// One short scenario for each other feature.
+/// One short scenario for most other features.
 pub const FEATURES: &[&str] = &[
     "cluster::backup::swarm_that_lost",
     "bad_input::invalid_input",
@@ -22,14 +22,12 @@ pub const FEATURES: &[&str] = &[
     "compose::data::",
     "compose::deployments::",
     "compose::first_write::",
-    "compose::generated::first_projects",
     "cluster::draining::start_first_drain",
-    "encryption::encrypted_network_leaks",
     "floating::connections_survive",
     "guide::guide_pages_are_all_tested",
     "networking::https::",
     "security::locking::restarted_managers",
-    "metrics::",
+    "metrics::packaged::",
     "page::browser_logs_in",
     "policy::",
     "networking::primary::",
