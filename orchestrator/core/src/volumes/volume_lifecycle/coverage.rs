@@ -160,8 +160,10 @@ impl<'a> Uses<'a> {
         if let Some(reason) = exemption {
             Coverage::LeftOut(reason)
         } else if is_outside {
-            let remedy =
-                format!("Move the data into a plain volume, label its service {MOUNTS}=prefer");
+            let remedy = format!(
+                "Move the data into a plain volume. If you can lose it, either let its service \
+                 start without it by the label {MOUNTS}=prefer"
+            );
             missing("its data is in a host path or with a driver", &remedy)
         } else if let Some(what) = self.services.iter().find_map(|it| obstacle(&it.spec)) {
             missing(&format!("it belongs to {what}"), "Use replicas")
