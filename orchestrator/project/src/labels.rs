@@ -75,6 +75,16 @@ pub fn is_same_anonymous(first: &str, second: &str, project: &str) -> bool {
     without_generation(first).is_some_and(|name| Some(name) == without_generation(second))
 }
 
+/// The generation in the name of an anonymous volume. The first one has none.
+pub fn generation_of<'a>(volume: &'a str, project: &str) -> Option<&'a str> {
+    let key = owner_of_anonymous(volume, project)?;
+    let parts = Vec::from_iter(volume[project.len() + key.len() + 2..].split('_'));
+    match parts[..] {
+        [_path, generation, _slot] => Some(generation),
+        _ => None,
+    }
+}
+
 /// The service's key in the name of an anonymous volume, which is
 /// `PROJECT_KEY_PATH-DIGEST[_GENERATION]_SLOT`. Only the project and the key can have underscores.
 pub fn owner_of_anonymous<'a>(volume: &'a str, project: &str) -> Option<&'a str> {

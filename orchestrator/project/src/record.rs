@@ -52,6 +52,11 @@ pub struct Record {
     /// keeps those.
     #[serde(skip_serializing_if = "Names::is_empty")]
     pub restored: Names,
+    /// By the key of a service that is not deployed: the generation of its anonymous volumes that a
+    /// recovery has brought back, and that the record lacks. Its next `up` takes those. Only
+    /// responses have this.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub recovered: BTreeMap<String, String>,
     /// The networks that it has created.
     pub networks: Names,
     /// The secrets that it has created.
@@ -225,6 +230,9 @@ impl Record {
     /// What the names of a service's anonymous volumes have, to differ from those that `down` or
     /// `--renew-anon-volumes` has left. A deployed service keeps its own, unless it `renews` them.
     pub fn generation(&self, key: &str, renews: bool) -> Option<String> {
+        if !renews && let Some(generation) = self.recovered.get(key) {
+            return Some(generation.clone());
+        }
         let rows = self.data.0.get(key).into_iter().flatten();
         // With `volumes_from`, it also has volumes of other services.
         let mut own = rows.filter(|row| row.is_anonymous() && row.source.contains("{{"));

@@ -1,4 +1,4 @@
-//! Deliberate faults, to test whether the simulator and the model of Compose find them.
+//! Deliberate faults, to test whether the simulator and the models of Compose find them.
 //!
 //! Only tests and builds with the feature `planted` have them. Elsewhere, [`is`] is a constant.
 
@@ -104,6 +104,14 @@ pub enum Fault {
     IgnoreTimeout,
     /// The tasks of a global service go on after `stop`.
     KeepGlobalTasks,
+    /// `up` starts on empty anonymous volumes beside those that a recovery has brought back.
+    IgnoreRecoveredVolumes,
+    /// A volume takes the backups of a removed one of the same name for its own.
+    InheritFromNamesake,
+    /// A checkpoint counts as complete without the anonymous volumes.
+    LeaveOutAnonymous,
+    /// Only the last restore can be undone.
+    KeepOneRestorePoint,
 }
 
 impl Fault {

@@ -184,6 +184,12 @@ async fn remove(
         let id = found.short_id();
         ApiError::bad_request(format!("cannot remove backup {id}: {reason}"))
     })?;
+    // This comes first, because a backup that is gone cannot be removed again.
+    if let Some(set) = found.first().set().filter(|set| set.name.is_some()) {
+        let id = set.id.clone();
+        let release = StackCommand::ReleaseCode { stack, id };
+        caller.run(&manager, Command::Stack(release)).await?;
+    }
     let mut rest = found.snapshots.clone();
     for contents in &readings.repositories {
         let doomed = rest.extract_if(.., |it| contents.catalog.of(&it.volume).contains(it));
@@ -225,7 +231,9 @@ async fn preview(
         .backup
         .iter()
         .find(|id| project.restore_point(id).is_some());
-    let (state, mut preview) = if let Some(moment) = moment.filter(|_| point.is_none()) {
+    let (state, mut preview) = if let Some(moment) = moment
+        && point.is_none()
+    {
         let readings = require_all(read(&api, &manager, &stack, "").await)?;
         let state = manager.state();
         let preview = preview_backup(&state, &stack, &readings, &moment, request.with_deployment)?;

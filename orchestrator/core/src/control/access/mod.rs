@@ -294,7 +294,7 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         Command::UpdateCluster { .. }
         | Command::Token(_)
         | Command::Receiver(_)
-        | Command::Stack(StackCommand::ReportDeletion { .. })
+        | Command::Stack(StackCommand::ReportDeletion { .. } | StackCommand::ReleaseCode { .. })
         | Command::Backup(_) => Role::Admin,
     }
 }

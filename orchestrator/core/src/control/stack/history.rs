@@ -13,16 +13,13 @@ use orch_project::readiness::{Baseline, Goal, Readiness, judge};
 use orch_project::request::Verb;
 use orch_project::watch::START_TIMEOUT;
 
+use super::retention::prune;
 use super::{DryRun, Submission, changes};
 use crate::objects::service::{UpdateConfig, UpdateState};
 use crate::objects::{HistoryEntry, HistoryKey, Meta, Service, ServiceSpec, StackPlan};
-use crate::store::{ObjectKey, State, Tx};
+use crate::store::{State, Tx};
 use crate::tasks::orchestrate::{has_finished, service_view, serving_since};
 
-/// How many deployments a project remembers, apart from older ones that it can return to.
-const REMEMBERED: usize = 10;
-/// How many successful deployments keep their specs, images and files.
-pub(super) const RESTORABLE: usize = 3;
 /// For how long an outage of its services is blamed on a deployment.
 const BLAME_PERIOD: Duration = Duration::from_hours(1);
 
@@ -202,6 +199,8 @@ fn next_entry(state: &State, stack: &str, origin: Origin) -> HistoryEntry {
         outcome: Outcome::InProgress,
         error: None,
         specs: None,
+        checkpoints: BTreeSet::new(),
+        is_retired: false,
     }
 }
 
@@ -432,35 +431,6 @@ fn forget_one_shots(tx: &mut Tx<'_>, stack: &str) {
     }
 }
 
-/// However many deployments fail, the way back stays. A revoked success stays restorable while it
-/// is among the newest entries, so that a user can undo a rollback.
-fn prune(tx: &mut Tx<'_>, stack: &str) {
-    let (mut restorable, mut newer) = (0, None::<Arc<HistoryEntry>>);
-    for (index, entry) in Vec::from_iter(tx.history(stack).cloned())
-        .into_iter()
-        .enumerate()
-    {
-        let is_repeat = entry.is_way_back()
-            && newer
-                .as_ref()
-                .is_some_and(|newer| restores_alike(tx, newer, &entry));
-        if entry.is_way_back() && !is_repeat && restorable < RESTORABLE {
-            restorable += 1;
-            newer = Some(entry);
-        } else if index >= REMEMBERED {
-            tx.remove(ObjectKey::History(entry.key.clone()));
-        } else if !is_repeat
-            && entry.specs.is_some()
-            && (entry.is_way_back() || index >= RESTORABLE)
-        {
-            tx.put(HistoryEntry {
-                specs: None,
-                ..Arc::unwrap_or_clone(entry)
-            });
-        }
-    }
-}
-
 /// Whether rollbacks to two deployments give today's services the same containers and ports, as
 /// when one of them has only run the tests of a second Compose file.
 pub(super) fn restores_alike(state: &State, one: &HistoryEntry, other: &HistoryEntry) -> bool {
@@ -477,15 +447,4 @@ pub(super) fn restores_alike(state: &State, one: &HistoryEntry, other: &HistoryE
             (Some(_), None) | (None, Some(_)) => service.is_off(),
         }
     })
-}
-
-/// Releases the images and files of a project that has no services any more.
-pub(super) fn forget_specs(tx: &mut Tx<'_>, stack: &str) {
-    let restorable = tx.history(stack).filter(|entry| entry.specs.is_some());
-    for entry in Vec::from_iter(restorable.cloned()) {
-        tx.put(HistoryEntry {
-            specs: None,
-            ..Arc::unwrap_or_clone(entry)
-        });
-    }
 }

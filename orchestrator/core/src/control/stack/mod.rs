@@ -14,6 +14,7 @@ mod released;
 mod resolve;
 mod resources;
 mod restored;
+mod retention;
 mod rollback;
 mod steps;
 mod teardown;
@@ -64,6 +65,13 @@ pub enum StackCommand {
     Backup(Box<ProjectBackup>),
     /// Replaces its data. Returns the id of the plan.
     Restore(Box<ProjectRestore>),
+    /// Releases the images and files that a named checkpoint keeps, before that is deleted.
+    ReleaseCode {
+        /// The name of its stack.
+        stack: String,
+        /// The checkpoint.
+        id: PlanId,
+    },
     /// Notes the images that its next deployment gets.
     NoteImages {
         /// The name of its stack.
@@ -128,6 +136,7 @@ impl StackCommand {
             Self::Backup(backup) => &backup.stack,
             Self::Restore(restore) => &restore.stack,
             Self::NoteImages { stack, .. }
+            | Self::ReleaseCode { stack, .. }
             | Self::Cancel { stack, .. }
             | Self::ReportDeletion { stack, .. } => stack,
         }
@@ -239,6 +248,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
         StackCommand::Submit(submission) => return Ok(Some(submit(tx, &submission)?.into())),
         StackCommand::Backup(backup) => return Ok(Some(backup.begin(tx)?.into())),
         StackCommand::Restore(restore) => return Ok(Some(restore.begin(tx)?.id.into())),
+        StackCommand::ReleaseCode { stack, id } => retention::release_code(tx, &stack, &id),
         StackCommand::NoteImages { stack, images } => record::note_images(tx, &stack, images),
         StackCommand::Cancel { stack, id } => {
             let mut stored = find_plan(tx, &stack, &id)?;

@@ -10,7 +10,7 @@ use orch_project::record::Record;
 use orch_project::released::HOME_SUFFIX;
 use orch_project::translate::{Objects, ServiceFacts};
 
-use super::{history, released};
+use super::{released, retention};
 use crate::base::ids::ProjectId;
 use crate::control::networking::confinement::host_names;
 use crate::objects::mount::{Mount, MountSource};
@@ -141,7 +141,7 @@ pub(super) fn store(tx: &mut Tx<'_>, mut stack: Stack) {
     let is_deploying =
         |stored: &Arc<StackPlan>| stored.stack == stack.name && stored.plan.is_deployment();
     if stack.record.services.is_empty() && !tx.unfinished_plans().any(is_deploying) {
-        history::forget_specs(tx, &stack.name);
+        retention::forget_specs(tx, &stack.name);
         for point in stack
             .earlier_points
             .iter_mut()

@@ -8,7 +8,8 @@ use orch_project::history::{Origin, Outcome};
 use orch_project::labels::ONE_OFF;
 use orch_project::request::{Deployment, Operation, Request, Verb};
 
-use super::history::{RESTORABLE, is_one_shot, restores_alike};
+use super::history::{is_one_shot, restores_alike};
+use super::retention::RESTORABLE;
 use super::{Resources, Submission, current_stack, failed_job, restored};
 use crate::control::{Actor, ControlError};
 use crate::networking::http::routes::locations;
@@ -147,7 +148,7 @@ pub(super) fn target<'a>(
         (None, Some(number)) => format!("it has no deployment {number}"),
         (Some(entry), Some(number)) if entry.outcome == Outcome::Succeeded => format!(
             "the images and files of deployment {number} are gone, because only the last \
-             {RESTORABLE} deployments since \"down\" keep theirs"
+             {RESTORABLE} deployments since \"down\" and those of named backups keep theirs"
         ),
         (Some(_), Some(number)) => format!("deployment {number} has not succeeded"),
     };

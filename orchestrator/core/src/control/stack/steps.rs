@@ -69,6 +69,7 @@ pub(crate) fn advance(tx: &mut Tx<'_>, mut stored: StackPlan) {
     if stored.plan.has_ended() {
         tx.remove(ObjectKey::PlanInput(stored.id.clone()));
         history::end_plan(tx, &stored);
+        super::retention::release_failed_backup(tx, &stored);
     }
     if tx
         .stack_plan(&stored.id)

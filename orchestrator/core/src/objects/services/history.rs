@@ -40,11 +40,25 @@ pub struct HistoryEntry {
     /// The project's services after its success, while a rollback can return to it. Jobs and
     /// finished one-shots are left out.
     pub specs: Option<BTreeMap<String, ServiceSpec>>,
+    /// The named checkpoints that were made while it ran. It keeps its specs for them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub checkpoints: BTreeSet<PlanId>,
+    /// Whether only those keep its specs. A rollback then needs its number.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retired: bool,
 }
 
 impl HistoryEntry {
     /// Whether a rollback can return to it, and nothing has spoken against it since its success.
     pub fn is_way_back(&self) -> bool {
-        self.specs.is_some() && self.outcome == Outcome::Succeeded
+        self.specs.is_some() && self.outcome == Outcome::Succeeded && !self.is_retired
+    }
+
+    /// Releases its images and files, or does so once its last named checkpoint is gone.
+    pub(crate) fn retire(&mut self) {
+        self.is_retired = !self.checkpoints.is_empty();
+        if !self.is_retired {
+            self.specs = None;
+        }
     }
 }

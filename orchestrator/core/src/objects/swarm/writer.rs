@@ -32,7 +32,17 @@ pub struct Position {
     pub sequence: u64,
 }
 
-/// A volume that a user has removed while only other writers had snapshots of it.
+/// When a volume's record was made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Beginning {
+    /// The point in the cluster's history.
+    pub position: Position,
+    /// The writer under which a user had removed a volume of the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removed_by: Option<ClusterId>,
+}
+
+/// A volume with backups that a user has removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedVolume {
     /// Its name.

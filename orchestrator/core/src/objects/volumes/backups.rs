@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::{ClusterId, CopyId, PlanId};
 use crate::base::time::Timestamp;
 use crate::objects::repository::Location;
-use crate::objects::writer::Position;
+use crate::objects::writer::{Beginning, Position};
 
 /// The backups of a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub struct Backups {
     /// When its record was made. The cluster's earlier snapshots of this name are of a removed
     /// namesake.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Position>,
+    pub since: Option<Beginning>,
     /// The checkpoint of its last backup, while other volumes of that are being saved. Retention
     /// waits meanwhile, because only then is it known whether the checkpoint is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -24,7 +24,7 @@ use crate::objects::cloning::{CheckpointName, Cloning};
 use crate::objects::freeze::Freeze;
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
-use crate::objects::writer::{Position, Writer};
+use crate::objects::writer::{Beginning, Writer};
 
 /// An operation in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -278,7 +278,7 @@ pub struct SnapshotChoice {
     pub is_companion: bool,
     /// See [`crate::objects::backups::Backups::since`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Position>,
+    pub since: Option<Beginning>,
     /// Set if the snapshot is that of a checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointName>,

@@ -15,7 +15,7 @@ use crate::base::time::Timestamp;
 use crate::objects::backups::Anchor;
 use crate::objects::lineage::{Origin, Timeline};
 use crate::objects::operation::{Fetched, SnapshotChoice};
-use crate::objects::writer::{Position, Writer};
+use crate::objects::writer::{Beginning, Position, Writer};
 
 /// What the cluster knows of the volume whose snapshot is chosen.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub struct Viewpoint<'a> {
     /// That of its record.
     pub anchor: Option<&'a Anchor>,
     /// See [`crate::objects::backups::Backups::since`].
-    pub since: Option<&'a Position>,
+    pub since: Option<&'a Beginning>,
 }
 
 /// Who has made a snapshot, as a cluster sees it.
@@ -260,8 +260,12 @@ impl Viewpoint<'_> {
         };
         let order = |at: &Position| (writer.generation_of(&at.writer), at.sequence);
         let anchor = self.anchor.map(|anchor| &anchor.snapshot);
-        writer.remembers(made, snapshot.time)
-            && order(made) < order(since)
+        // A restored state does not remember all that its predecessors have saved.
+        let remover = since.removed_by.as_ref();
+        let is_removed =
+            remover.is_some_and(|id| writer.generation_of(&made.writer) < writer.generation_of(id));
+        (is_removed || writer.remembers(made, snapshot.time))
+            && order(made) < order(&since.position)
             && !anchor.is_some_and(|id| snapshot.id.starts_with(id))
             && !self.is_of_timeline(snapshot)
     }

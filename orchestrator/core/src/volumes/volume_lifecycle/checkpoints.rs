@@ -59,7 +59,9 @@ pub(super) fn begin(
         };
         let id = CopyId::from_random(tx.random());
         let result = backups::begin_backup(tx, id.clone(), order).map(|()| id.clone());
-        paused.extend(tx.operation(&id).filter(|_| is_paused).cloned());
+        if is_paused {
+            paused.extend(tx.operation(&id).cloned());
+        }
         results.extend(together.into_iter().map(|name| (name, result.clone())));
     }
     if paused.len() > 1 {

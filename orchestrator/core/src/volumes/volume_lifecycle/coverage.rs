@@ -8,6 +8,7 @@ use orch_project::record::OwnedVolume;
 
 use super::repositories::default_repository;
 use super::tracking::obstacle;
+use crate::base::planted::{self, Fault};
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::files::FilesMode;
 use crate::objects::options::volumes::{MOUNTS, POLICY, Policy};
@@ -46,6 +47,9 @@ pub(crate) fn survey(state: &State, stack: &Stack) -> BTreeMap<String, Coverage>
         let is_former = stack.record.successor(name, &stack.name) != name;
         let coverage = if *kind == OwnedVolume::External || is_former {
             continue;
+        } else if planted::is(Fault::LeaveOutAnonymous) && matches!(kind, OwnedVolume::Anonymous(_))
+        {
+            Coverage::Unused
         } else if matches!(kind, OwnedVolume::Directory(_)) && !uses.is_data(state, name) {
             let mut modes = uses.mounts.iter().filter_map(|mount| mount.files());
             if !modes.any(|files| files.mode == FilesMode::Auto) {

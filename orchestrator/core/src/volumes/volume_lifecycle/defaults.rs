@@ -6,6 +6,7 @@ use orch_project::hint;
 
 use super::{default_repository, history};
 use crate::base::ids::ClusterId;
+use crate::base::planted::{self, Fault};
 use crate::objects::backups::DeploymentStamp;
 use crate::objects::repository::Location;
 use crate::store::State;
@@ -39,7 +40,10 @@ pub fn viewpoint<'a>(state: &'a State, name: &'a str) -> Viewpoint<'a> {
         writer: state.cluster().map(|cluster| cluster.writer()),
         timeline: record.and_then(|record| record.timeline()),
         anchor: record.and_then(|record| record.backups.anchor.as_ref()),
-        since: record.and_then(|record| record.backups.since.as_ref()),
+        since: match planted::is(Fault::InheritFromNamesake) {
+            true => None,
+            false => record.and_then(|record| record.backups.since.as_ref()),
+        },
     }
 }
 

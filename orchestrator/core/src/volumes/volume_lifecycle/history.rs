@@ -10,7 +10,7 @@ use crate::objects::lineage::Origin;
 use crate::objects::operation::{
     Fetched, OperationKind, RestoreRequest, SnapshotChoice, Stamp, Work,
 };
-use crate::objects::writer::{Position, RemovedVolume};
+use crate::objects::writer::{Beginning, Position, RemovedVolume};
 use crate::objects::{Cluster, Operation, Volume};
 use crate::store::{State, Tx};
 use crate::volumes::volume_binding::Group;
@@ -19,11 +19,21 @@ use crate::volumes::volume_binding::Group;
 const MAX_REMOVED_VOLUMES: usize = 256;
 
 /// The present point in the cluster's history.
-pub(super) fn position(state: &State) -> Option<Position> {
+fn position(state: &State) -> Option<Position> {
     let writer = state.cluster()?.writer();
     Some(Position {
         writer: writer.id().clone(),
         sequence: state.version() + 1,
+    })
+}
+
+/// For the record of a volume that is made now.
+pub(super) fn beginning(state: &State, name: &str) -> Option<Beginning> {
+    let mut removed = state.cluster()?.removed_volumes.iter();
+    let namesake = removed.find(|removed| removed.name == name);
+    Some(Beginning {
+        position: position(state)?,
+        removed_by: namesake.map(|removed| removed.writer.clone()),
     })
 }
 
@@ -217,11 +227,7 @@ pub(super) fn note_removal(tx: &mut Tx<'_>, name: &String) {
         return;
     };
     let (backups, writer) = (&volume.backups, cluster.writer().id().clone());
-    let has_own_backup = backups
-        .anchor
-        .iter()
-        .any(|anchor| !anchor.is_restore && anchor.position.writer == writer);
-    if has_own_backup || (backups.first.is_none() && backups.last.is_none()) {
+    if backups.first.is_none() && backups.last.is_none() {
         return;
     }
     let mut cluster = Cluster::clone(cluster);

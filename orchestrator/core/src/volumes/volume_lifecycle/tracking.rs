@@ -147,7 +147,7 @@ pub(super) fn add_user(tx: &mut Tx<'_>, service: &Service) {
 fn new_record(state: &State, name: String) -> Volume {
     let mut volume = Volume::named(name);
     volume.is_unverified = volume_binding::awaited_nodes(state).next().is_some();
-    volume.backups.since = history::position(state);
+    volume.backups.since = history::beginning(state, &volume.name);
     volume
 }
 

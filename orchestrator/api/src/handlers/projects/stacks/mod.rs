@@ -51,7 +51,7 @@ pub fn routes() -> Router<Api> {
 
 async fn inspect(State(api): State<Api>, Path(name): Path) -> Result<Json<orch::Stack>, ApiError> {
     let state = api.manager()?.state();
-    let stack = current_stack(&state, &name);
+    let stack = data::stack_with_recovered_volumes(&state, &name);
     let plans = || {
         state
             .unfinished_plans()

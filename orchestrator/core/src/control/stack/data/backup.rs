@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::hold;
 use crate::base::ids::PlanId;
 use crate::base::time::Timestamp;
-use crate::control::stack::{advance, current_stack, history, make_way};
+use crate::control::stack::{advance, current_stack, history, make_way, retention};
 use crate::control::{Actor, Command, ControlError, VolumeCommand};
 use crate::objects::backups::{BackupSet, ProjectStamp};
 use crate::objects::project_data::DataInput;
@@ -58,6 +58,9 @@ impl ProjectBackup {
         let plan = planner::plan_backup(&volumes).map_err(ControlError::invalid)?;
         make_way(tx, &self.stack, &plan, &Graph::default())?;
         history::add_present_deployment(tx, &self.stack);
+        if self.name.is_some() {
+            retention::keep_code(tx, &self.stack, &id);
+        }
         let stamp = ProjectStamp {
             set: Some(BackupSet {
                 id: id.clone(),

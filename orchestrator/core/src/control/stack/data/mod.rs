@@ -7,11 +7,13 @@
 //! | `hold` | keeps a project stopped while its volumes may be from different times |
 //! | `checkpoints` | the backups of a project that its repositories list |
 //! | `choice` | the snapshots and the deployment that a restore takes |
+//! | `recovered` | the anonymous volumes that have come back without their project's record |
 
 mod backup;
 mod checkpoints;
 mod choice;
 mod hold;
+mod recovered;
 mod restore;
 mod steps;
 
@@ -20,6 +22,7 @@ pub use checkpoints::{check_removal, checkpoints, project_repositories, reason_t
 pub use choice::{Choice, Moment, choose};
 pub use hold::hold_reason;
 pub(in crate::control) use hold::{check_command, check_request};
+pub use recovered::stack_with_recovered_volumes;
 pub use restore::ProjectRestore;
 pub use steps::describe_wait;
 pub(super) use steps::{follow, give_up};

@@ -10,15 +10,18 @@ use orch_project::record::OwnedVolume;
 
 use super::backup::obstacles;
 use crate::base::ids::CopyId;
+use crate::base::planted::{self, Fault};
+use crate::control::stack::record::without_driver;
 use crate::control::stack::{changes, current_stack, history, restored};
 use crate::control::volumes::volume_lifecycle::switch_copy;
 use crate::control::{Actor, update_service};
 use crate::objects::backups::ProjectStamp;
+use crate::objects::mount::Mount;
 use crate::objects::project_data::{
     DataInput, ReplacedCopy, ReplacedDeployment, RestoreInput, RestorePoint,
 };
 use crate::objects::stack::PlannedService;
-use crate::objects::{Operation, PlanInput, Service, StackPlan};
+use crate::objects::{Operation, PlanInput, Service, ServiceSpec, StackPlan};
 use crate::store::{State, Tx};
 use crate::volumes::volume_binding::describe_operation;
 use crate::volumes::volume_lifecycle::{self, project};
@@ -235,6 +238,9 @@ fn install(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progr
     // A point ends when its copies are current again, or have been deleted.
     let points = &mut stack.earlier_points;
     points.retain(|point| tx.kept_copies(point).next().is_some());
+    if planted::is(Fault::KeepOneRestorePoint) {
+        points.clear();
+    }
     if restore.is_undo {
         let next = points.iter().rposition(|point| !point.is_undone);
         stack.last_restore = next.map(|index| Box::new(points.remove(index)));
@@ -301,7 +307,8 @@ pub(super) fn set_specs(
                  deploy the earlier files"
             )
         };
-        let spec = restored::spec(tx, &service, &old.spec).map_err(refuse)?;
+        let old = with_anonymous_volumes_of(&service.spec, &old.spec);
+        let spec = restored::spec(tx, &service, &old).map_err(refuse)?;
         let found = changes::between(Some(&service.spec), Some(&spec));
         update_service(tx, &service.id, service.meta.version, spec)
             .map_err(|error| refuse(error.to_string()))?;
@@ -319,4 +326,20 @@ pub(super) fn set_specs(
         }
     }
     Ok(changed)
+}
+
+/// A restore fills today's anonymous volumes, which `down` and `up` may have given other names.
+fn with_anonymous_volumes_of(today: &ServiceSpec, old: &ServiceSpec) -> ServiceSpec {
+    let is_anonymous = |mount: &Mount| without_driver(mount).is_anonymous();
+    let mut spec = old.clone();
+    for mount in &mut spec.task.container.mounts {
+        let mut present = today.task.container.mounts.iter();
+        if let Some(present) = present.find(|present| present.target == mount.target)
+            && is_anonymous(present)
+            && is_anonymous(mount)
+        {
+            mount.source = present.source.clone();
+        }
+    }
+    spec
 }

@@ -235,6 +235,8 @@ fn rollback_of_a_stack_is_listed_for_ten_minutes_even_after_another_deployment()
             outcome: Outcome::Succeeded,
             error: None,
             specs: None,
+            checkpoints: [].into(),
+            is_retired: false,
         };
         bench.change(|tx| tx.put(entry));
         assert_eq!(kinds(&bench) == [Kind::StackRolledBack], number > 1);

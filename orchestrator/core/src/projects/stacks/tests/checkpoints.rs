@@ -7,8 +7,8 @@ use super::data_world::Shop;
 use super::*;
 use crate::base::ids::CopyId;
 use crate::control::VolumeCommand;
-use crate::control::stack::current_stack;
 use crate::control::stack::data::{Moment, checkpoints, reason_to_keep};
+use crate::control::stack::{StackCommand, current_stack};
 use crate::objects::freeze::Freeze;
 use crate::objects::mount::MountSource;
 use crate::objects::node::NodeState;
@@ -334,4 +334,30 @@ fn prune_spares_a_project_with_a_schedule() {
     assert_eq!(reason_to_keep(&Shop::new().world.bench.state, SHOP), None);
     let reason = reason_to_keep(&scheduled().world.bench.state, SHOP).unwrap();
     assert!(reason.contains("schedule"), "{reason}");
+}
+
+#[test]
+fn named_checkpoint_keeps_its_code_through_any_number_of_deployments_until_it_is_removed() {
+    let mut shop = Shop::new();
+    let checkpoint = shop.back_up("safe");
+    let failed = shop.begin_backup("failed").unwrap();
+    for node in [0, 1] {
+        tell(&mut shop, node, OperationEvent::Failed("full".to_owned()));
+    }
+    assert!(shop.world.plan(&failed).has_failed());
+    for number in 2..15 {
+        shop.deploy(shop.version(&format!("v{number}")));
+    }
+    let first = |shop: &Shop| shop.world.bench.state.history(SHOP).last().unwrap().clone();
+    assert!(!first(&shop).is_way_back());
+    let id = shop.begin_restore("safe", true).unwrap();
+    shop.finish(&id);
+    assert_eq!(shop.running(), "db web:v1");
+
+    let release = StackCommand::ReleaseCode {
+        stack: SHOP.to_owned(),
+        id: checkpoint,
+    };
+    shop.world.run(Command::Stack(release)).unwrap();
+    assert_eq!((first(&shop).key.number, &first(&shop).specs), (1, &None));
 }

@@ -26,7 +26,13 @@ pub(super) struct Shop {
 impl Shop {
     /// `web` on the second node needs `db` on the first, and the job `migrate`.
     pub(super) fn new() -> Self {
-        let mut world = World::new();
+        let mut shop = Self::undeployed(World::new());
+        shop.deploy(shop.version("v1"));
+        shop
+    }
+
+    /// Only the secret of the repository.
+    pub(super) fn undeployed(mut world: World) -> Self {
         let secret = FileSpec {
             name: TO.1.to_owned(),
             labels: Labels::new(),
@@ -37,12 +43,10 @@ impl Shop {
             .bench
             .write(|tx| control::create_file(tx, FileKind::Secret, secret));
         created.unwrap();
-        let mut shop = Self {
+        Self {
             world,
             repository: Vec::new(),
-        };
-        shop.deploy(shop.version("v1"));
-        shop
+        }
     }
 
     /// A service with a named and an anonymous volume.
@@ -82,7 +86,13 @@ impl Shop {
     }
 
     pub(super) fn report_disks(&mut self) {
-        for node in [0, 1].map(|index| self.world.bench.node(index)) {
+        let nodes = self
+            .world
+            .bench
+            .state
+            .nodes()
+            .filter(|node| node.may_serve());
+        for node in Vec::from_iter(nodes.map(|node| node.id.clone())) {
             let state = &self.world.bench.state;
             let copies = state.volumes().filter_map(|volume| {
                 let current = volume.current.clone().filter(|of| of.place.node == node)?;
@@ -133,6 +143,15 @@ impl Shop {
 
     /// Returns whether the node had something to report.
     pub(super) fn work_once(&mut self, index: usize) -> bool {
+        self.work_once_with(index, Self::carry_out)
+    }
+
+    /// The same, with another way to carry operations out.
+    pub(super) fn work_once_with(
+        &mut self,
+        index: usize,
+        mut carry_out: impl FnMut(&mut Self, &Operation) -> OperationEvent,
+    ) -> bool {
         let (state, node) = (self.world.bench.state.clone(), self.world.bench.node(index));
         let mut reports = Vec::new();
         for operation in state.operations() {
@@ -140,7 +159,7 @@ impl Shop {
                 reports.push(VolumeReport::Operation {
                     id: operation.id.clone(),
                     phase: operation.phase,
-                    event: self.carry_out(operation),
+                    event: carry_out(self, operation),
                 });
             }
         }
@@ -152,14 +171,16 @@ impl Shop {
                 event: CopyEvent::Usable,
             }));
         }
-        let has_reports = !reports.is_empty();
+        if reports.is_empty() {
+            return false;
+        }
         self.world
             .bench
             .change(|tx| volume_lifecycle::report(tx, &node, reports));
-        has_reports
+        true
     }
 
-    fn carry_out(&mut self, operation: &Operation) -> OperationEvent {
+    pub(super) fn carry_out(&mut self, operation: &Operation) -> OperationEvent {
         let backup = match &operation.work {
             Work::Backup(backup) => backup,
             Work::Check(_) => return OperationEvent::Surveyed(None),

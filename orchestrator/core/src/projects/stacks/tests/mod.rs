@@ -8,6 +8,7 @@ mod checkpoints;
 mod confinement;
 mod containers;
 mod data_from;
+mod data_model;
 mod data_world;
 mod events;
 mod history;

@@ -305,11 +305,12 @@ fn undone_migration_runs_again_only_with_up() {
 
 #[test]
 fn pruned_deployment_is_refused_before_anything_begins() {
-    let mut shop = after_bad_deployment();
-    for tag in ["v3", "v4"] {
+    let mut shop = Shop::new();
+    let unnamed = shop.back_up("");
+    for tag in ["v2", "v3", "v4"] {
         shop.deploy(shop.version(tag));
     }
-    let refusal = shop.begin_restore("safe", true).unwrap_err();
+    let refusal = shop.begin_restore(unnamed.as_str(), true).unwrap_err();
     assert!(refusal.contains("deployment 1 are gone"), "{refusal}");
     assert_eq!(shop.world.bench.state.operations().count(), 0);
 }

@@ -6,7 +6,7 @@ use orch_api_types::orch::{PlanAccepted, StackBackup, StackBackupRequest, StackB
 
 use crate::advice;
 use crate::args::{BackupsCommand, ComposeBackup};
-use crate::client::{Client, segment};
+use crate::client::{self, Client, segment};
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::{deployed, plans};
 use crate::commands::fail_with;
@@ -58,8 +58,9 @@ async fn back_up(
     let name = name.map(|name| format!(" {name}")).unwrap_or_default();
     let project = &project.name;
     if let Err(error) = watched {
+        // Without an answer of the cluster, nobody here knows how the backup ends.
         ensure!(
-            error.is::<plans::Interrupted>(),
+            error.is::<plans::Interrupted>() || error.is::<client::Error>(),
             "{error:#}\nBackup{name} of {project} is incomplete (ID {id:.12})"
         );
         return Err(error);

@@ -1,0 +1,86 @@
+//! Decides which deployments a project remembers, and which of them keep their images and files.
+
+use std::sync::Arc;
+
+use orch_project::plan::StepState;
+
+use super::history::restores_alike;
+use crate::base::ids::PlanId;
+use crate::objects::{HistoryEntry, StackPlan};
+use crate::store::{ObjectKey, Tx};
+
+/// How many deployments a project remembers, apart from older ones that it can return to.
+const REMEMBERED: usize = 10;
+/// How many successful deployments keep their specs, images and files.
+pub(super) const RESTORABLE: usize = 3;
+
+/// However many deployments fail, the way back stays. A revoked success stays restorable while it
+/// is among the newest entries, so that a user can undo a rollback.
+pub(super) fn prune(tx: &mut Tx<'_>, stack: &str) {
+    let (mut restorable, mut newer) = (0, None::<Arc<HistoryEntry>>);
+    for (index, entry) in Vec::from_iter(tx.history(stack).cloned())
+        .into_iter()
+        .enumerate()
+    {
+        let is_repeat = entry.is_way_back()
+            && newer
+                .as_ref()
+                .is_some_and(|newer| restores_alike(tx, newer, &entry));
+        if entry.is_way_back() && !is_repeat && restorable < RESTORABLE {
+            restorable += 1;
+            newer = Some(entry);
+        } else if index >= REMEMBERED && entry.checkpoints.is_empty() {
+            tx.remove(ObjectKey::History(entry.key.clone()));
+        } else if !is_repeat && (entry.is_way_back() || index >= RESTORABLE) {
+            retire(tx, &entry);
+        }
+    }
+}
+
+/// Releases the images and files of a project that has no services any more.
+pub(super) fn forget_specs(tx: &mut Tx<'_>, stack: &str) {
+    for entry in Vec::from_iter(tx.history(stack).cloned()) {
+        retire(tx, &entry);
+    }
+}
+
+fn retire(tx: &mut Tx<'_>, entry: &HistoryEntry) {
+    if entry.specs.is_some() && !entry.is_retired {
+        let mut entry = entry.clone();
+        entry.retire();
+        tx.put(entry);
+    }
+}
+
+/// Lets the deployment that runs now keep its images and files for a named checkpoint.
+pub(super) fn keep_code(tx: &mut Tx<'_>, stack: &str, checkpoint: &PlanId) {
+    if let Some(running) = tx.running_deployment(stack) {
+        let mut entry = HistoryEntry::clone(running);
+        entry.checkpoints.insert(checkpoint.clone());
+        tx.put(entry);
+    }
+}
+
+/// Ends that, because the checkpoint is being deleted.
+pub(super) fn release_code(tx: &mut Tx<'_>, stack: &str, checkpoint: &PlanId) {
+    let keeping = tx
+        .history(stack)
+        .find(|entry| entry.checkpoints.contains(checkpoint));
+    let Some(mut entry) = keeping.map(|entry| HistoryEntry::clone(entry)) else {
+        return;
+    };
+    entry.checkpoints.remove(checkpoint);
+    if entry.is_retired {
+        entry.retire();
+    }
+    tx.put(entry);
+}
+
+/// Call it when a plan has ended. A backup that has saved nothing is in no repository, so no user
+/// could delete it.
+pub(super) fn release_failed_backup(tx: &mut Tx<'_>, stored: &StackPlan) {
+    let mut steps = stored.plan.steps.iter();
+    if steps.all(|step| step.state != StepState::Done) {
+        release_code(tx, &stored.stack, &stored.id);
+    }
+}
