@@ -3,6 +3,7 @@
 //! Cargo builds the tests of all suites together, over the whole workspace. So crates that several
 //! tests use are built only once. Only the optimised simulator is built separately.
 
+mod admission;
 mod outcome;
 mod parts;
 mod programs;

@@ -46,9 +46,9 @@ pub fn timed<T>(name: &str, work: impl FnOnce() -> T) -> T {
     let (start, before) = (Instant::now(), CpuTime::now());
     println!("== {name}");
     let result = with_heartbeat(name, work);
-    let (elapsed, after) = (start.elapsed().as_secs(), CpuTime::now());
-    let user = after.user.saturating_sub(before.user) / TICKS_PER_SECOND;
-    let kernel = after.kernel.saturating_sub(before.kernel) / TICKS_PER_SECOND;
+    let (elapsed, used) = (start.elapsed().as_secs(), CpuTime::now().since(&before));
+    let user = (used.user + used.background) / TICKS_PER_SECOND;
+    let kernel = used.kernel / TICKS_PER_SECOND;
     let mut finished = FINISHED.lock().unwrap_or_else(PoisonError::into_inner);
     finished.push(format!("{elapsed:7} {user:7} {kernel:7}  {name}"));
     result
@@ -74,23 +74,43 @@ pub fn discard_summary() {
 
 /// Ticks of the whole machine. `getrusage` would miss the lab's daemons, which nothing waits for.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct CpuTime {
-    user: u64,
-    kernel: u64,
+pub struct CpuTime {
+    /// In programs of the usual priority, or a higher one.
+    pub user: u64,
+    /// In programs of a lower priority.
+    pub background: u64,
+    /// In system calls and interrupts.
+    pub kernel: u64,
+    /// Unused.
+    pub idle: u64,
 }
 
 impl CpuTime {
-    fn now() -> Self {
+    /// Since the machine has booted.
+    pub fn now() -> Self {
         Self::parse(&fs::read_to_string("/proc/stat").unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// The ticks that have been added to `earlier` ones.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Self {
+        Self {
+            user: self.user.saturating_sub(earlier.user),
+            background: self.background.saturating_sub(earlier.background),
+            kernel: self.kernel.saturating_sub(earlier.kernel),
+            idle: self.idle.saturating_sub(earlier.idle),
+        }
     }
 
     fn parse(stat: &str) -> Option<Self> {
         let fields = stat.split_whitespace().skip(1);
         let ticks: Vec<u64> = fields.map_while(|field| field.parse().ok()).collect();
-        let [user, nice, system, _idle, _iowait, irq, softirq] = ticks.first_chunk()?;
+        let [user, nice, system, idle, iowait, irq, softirq] = ticks.first_chunk()?;
         Some(Self {
-            user: user + nice,
+            user: *user,
+            background: *nice,
             kernel: system + irq + softirq,
+            idle: idle + iowait,
         })
     }
 }
@@ -100,13 +120,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interrupts_count_as_kernel_time_and_idle_time_does_not_count() {
+    fn interrupts_count_as_kernel_time_and_waits_for_disks_as_idle_time() {
         let time = CpuTime::parse("cpu  1 2 4 8 16 32 64 128 0 0\ncpu0 1 1");
         assert_eq!(
             time,
             Some(CpuTime {
-                user: 3,
-                kernel: 100
+                user: 1,
+                background: 2,
+                kernel: 100,
+                idle: 24,
             })
         );
     }

@@ -18,12 +18,13 @@ use xtask_base::interrupt;
 use xtask_base::setup;
 use xtask_base::wait::secs;
 
+use super::admission::Admission;
 use super::programs::Program;
 use super::tiers::Tier;
 use crate::journal::Journal;
 
-/// Number of scenarios that run at the same time, each with its own lab. Three keep two processors
-/// busy. More would only slow each other down, until Docker's own time limits are exceeded.
+/// The most scenarios that run at the same time, each with its own lab. [`Admission`] starts fewer
+/// on a machine that is busy.
 const AT_ONCE: usize = 3;
 
 /// The scenarios that take the most time. They are started first, so that none of them still runs
@@ -202,13 +203,14 @@ fn play_at_once(
         waiting.pop_front()
     };
     let (sender, ended) = mpsc::channel();
+    let admission = &Admission::default();
     thread::scope(|scope| {
         for number in 1..=at_once {
             let (sender, next) = (sender.clone(), &next);
             scope.spawn(move || {
                 let place = format!("test-{number}");
                 while let Some(name) = next() {
-                    let played = play_one(program, &name, &place);
+                    let played = admission.run(|| play_one(program, &name, &place));
                     let stop = played.is_err();
                     if sender.send(played).is_err() || stop {
                         break;

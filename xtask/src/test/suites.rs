@@ -1,6 +1,8 @@
 //! Runs one suite of tests.
 
+use std::panic::resume_unwind;
 use std::path::PathBuf;
+use std::thread;
 
 use anyhow::Result;
 use orch_lab::{lab, releases, vm};
@@ -49,7 +51,8 @@ pub fn run(
                 passed &= run_program(program, Some(threads), filter, on_line)?;
             }
         }
-        Suite::Unit | Suite::Seeds | Suite::Packets => {
+        Suite::Unit => passed = run_unit_tests(&programs, filter, on_line)?,
+        Suite::Seeds | Suite::Packets => {
             for program in programs {
                 passed &= run_program(program, None, filter, on_line)?;
             }
@@ -87,6 +90,33 @@ pub fn run(
         }
     }
     Ok(passed)
+}
+
+/// The tests of `core` only compute, and read no clock. So they run while the others wait for their
+/// servers, and their output is shown last.
+fn run_unit_tests(
+    programs: &[&Program],
+    filter: Option<&str>,
+    on_line: &mut dyn FnMut(&str),
+) -> Result<bool> {
+    let is_core = |program: &&&Program| program.name == "orch_core";
+    let (mut lines, mut passed) = (Vec::new(), true);
+    let compute = || match programs.iter().find(is_core) {
+        Some(core) => {
+            let mut keep = |line: &str| lines.push(line.to_owned());
+            run_program(core, Some(with_lowest_priority()), filter, &mut keep)
+        }
+        None => Ok(true),
+    };
+    let has_core_passed = thread::scope(|scope| {
+        let core = scope.spawn(compute);
+        for program in programs.iter().filter(|program| !is_core(program)) {
+            passed &= run_program(program, None, filter, on_line)?;
+        }
+        core.join().unwrap_or_else(|why| resume_unwind(why))
+    })?;
+    lines.iter().for_each(|line| on_line(line));
+    Ok(passed && has_core_passed)
 }
 
 fn run_program(
@@ -158,10 +188,11 @@ fn rustdoc() -> Result<bool> {
 
 /// A command that runs its arguments as a program that gets almost no processor time while other
 /// processes need it. The kernel may share time between sessions first (sched(7), "The autogroup
-/// feature"), so the program also gets a session of its own with the lowest weight. The program
-/// still ends when the command is killed.
+/// feature"), so the program also gets a session of its own with the lowest weight. `nice` makes
+/// `/proc/stat` count its time apart. The program still ends when the command is killed.
 fn with_lowest_priority() -> Cmd {
-    const SCRIPT: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@""#;
+    const SCRIPT: &str = r#"echo 19 2>/dev/null >/proc/self/autogroup
+        exec nice -n 19 chrt --idle 0 "$@""#;
     let session = Cmd::new("setsid").words("--wait setpriv --pdeathsig KILL");
     session.args(["sh", "-c", SCRIPT, "sh"])
 }
