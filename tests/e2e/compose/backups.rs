@@ -19,6 +19,17 @@ const FAILED_RESTORE: &str =
     until grep -q 'Stopping service ledger_app' ../restore.log; do kill -0 $!; sleep 0.1; done
     kill $!; orchctl volume cancel ledger_db";
 
+/// Brings an anonymous volume back while the cluster does not know its project, as after a total
+/// loss.
+const RESTORE_WITHOUT_RECORD: &str = "orchctl compose exec -T app sh -c 'echo last >/anonymous/row'
+    orchctl compose backup
+    volume=$(orchctl volume ls -q | grep ledger_app_anonymous)
+    id=$(orchctl volume snapshots --format '{{.ID}}' $volume | tail -n 1)
+    orchctl compose down --all --yes
+    orchctl volume restore --from offsite --snapshot $id --to n2 --yes $volume
+    orchctl compose up -d
+    echo row: $(orchctl compose exec -T app cat /anonymous/row)";
+
 fn write_rows(text: &str) -> String {
     format!("orchctl compose exec -T app sh -c 'echo {text} | tee /anonymous/row >/uploads/row'")
 }
@@ -78,13 +89,12 @@ fn backups_outlast_down(says: impl Fn(&str, &[&str]) -> Result<()>) -> Result<()
     // The anonymous volume has another name afterwards, and soon a first backup of its own.
     says("orchctl compose backup", &["is complete"])?;
     says("orchctl compose down; orchctl compose up -d", &[])?;
-    says(
-        "! orchctl compose restore safe --with-deployment --yes",
-        &["since \"down\" keep theirs"],
-    )?;
     says("orchctl compose restore --yes", &["Restored ledger"])?;
     says(DATA, &["bad bad end"])?;
-    says("orchctl compose restore safe --yes", &["Restored ledger"])?;
+    says(
+        "orchctl compose restore safe --with-deployment --yes",
+        &["Restored ledger"],
+    )?;
     says(
         "orchctl compose restart",
         &["has been restored or rolled back since it ran"],
@@ -104,7 +114,8 @@ fn backups_outlast_down(says: impl Fn(&str, &[&str]) -> Result<()>) -> Result<()
         "orchctl compose restore safe --yes; orchctl compose up -d",
         &[],
     )?;
-    says(DATA, &["good good end"])
+    says(DATA, &["good good end"])?;
+    says(RESTORE_WITHOUT_RECORD, &["row: last"])
 }
 
 /// The writer adds a file on one node, and then its row and its key on the other.

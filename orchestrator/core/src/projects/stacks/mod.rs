@@ -215,7 +215,8 @@ fn sweep(tx: &mut Tx<'_>) {
         let is_empty = record.services.is_empty() && record.volumes.is_empty();
         let has_settings = record.home.is_some() || !record.former_settings.is_empty();
         let has_data = !record.data.0.is_empty() || !record.imports.is_empty();
-        let is_needed = !is_empty || has_data || has_artifacts || has_settings;
+        let has_code = state.history(&stored.name).any(|entry| entry.is_retired);
+        let is_needed = !is_empty || has_data || has_artifacts || has_settings || has_code;
         stack.forget_restored_volumes();
         if !is_needed {
             for entry in state.history(&stack.name) {

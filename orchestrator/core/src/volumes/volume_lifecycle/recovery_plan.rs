@@ -5,8 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_project::labels::{generation_of, owner_of_anonymous};
-
 use super::defaults::{self, Contents, Pick};
 use super::recovery::{Source, best_sources, lost_volumes};
 use super::{describe_passed_over, first_backup, history};
@@ -41,20 +39,6 @@ pub struct Skipped {
     pub is_needed: bool,
 }
 
-impl Skipped {
-    fn new(fact: &str, is_needed: bool, contents: &Contents, snapshot: &VolumeSnapshot) -> Self {
-        let reason = format!(
-            "{fact}. To restore its backup of {}, run \"orchctl volume restore --from {} \
-             --snapshot {:.8} {}\"",
-            snapshot.time.to_utc_text(),
-            contents.secret,
-            snapshot.id,
-            snapshot.volume
-        );
-        Self { reason, is_needed }
-    }
-}
-
 impl<'a> Plan<'a> {
     /// The plan for the whole cluster. The snapshots of `writer` go before the default ones.
     pub fn new(state: &State, repositories: &'a [Contents], writer: Option<&ClusterId>) -> Self {
@@ -86,8 +70,6 @@ impl<'a> Plan<'a> {
         }
         plan.align(state);
         plan.spare_later_data(state);
-        plan.skip_other_generations(state);
-        names.retain(|name| !plan.skipped.contains_key(*name));
         let times = plan
             .picks
             .iter()
@@ -130,39 +112,6 @@ impl<'a> Plan<'a> {
                 }
             }
         }
-    }
-
-    /// Leaves out the anonymous volumes without a record that their service would not mount.
-    /// Otherwise no `down -v` would delete them, and a later project could start on them.
-    fn skip_other_generations(&mut self, state: &State) {
-        for (name, Pick { contents, chosen }) in &self.picks {
-            if state.volume(name).is_none() && self.has_other_generation(state, chosen.snapshot) {
-                let fact = "its service has other anonymous volumes now";
-                let skipped = Skipped::new(fact, false, contents, chosen.snapshot);
-                self.skipped.insert(name.clone(), skipped);
-            }
-        }
-        self.picks
-            .retain(|name, _| !self.skipped.contains_key(name));
-    }
-
-    /// Whether the service of an anonymous volume mounts another generation, or saved one later.
-    fn has_other_generation(&self, state: &State, snapshot: &VolumeSnapshot) -> bool {
-        let Some(stack) = snapshot.project.as_ref().map(|project| &project.stack) else {
-            return false;
-        };
-        let Some(key) = owner_of_anonymous(&snapshot.volume, stack) else {
-            return false;
-        };
-        let is_other = |volume: &String| {
-            owner_of_anonymous(volume, stack) == Some(key)
-                && generation_of(volume, stack) != generation_of(&snapshot.volume, stack)
-        };
-        let stored = state.stack_by_name(stack).into_iter();
-        let members = stored.flat_map(|stored| stored.record.services.values());
-        let mut saved = self.picks.values().map(|pick| pick.chosen.snapshot);
-        members.flat_map(|member| &member.volumes).any(is_other)
-            || saved.any(|other| is_other(&other.volume) && other.order() > snapshot.order())
     }
 
     /// Takes the volumes of a backup from that backup, beginning with the newest one.
@@ -303,5 +252,12 @@ fn reason_to_skip(
             true,
         )
     };
-    Some(Skipped::new(&fact, is_needed, contents, snapshot))
+    let reason = format!(
+        "{fact}. To restore its backup of {}, run \"orchctl volume restore --from {} --snapshot \
+         {:.8} {name}\"",
+        snapshot.time.to_utc_text(),
+        contents.secret,
+        snapshot.id
+    );
+    Some(Skipped { reason, is_needed })
 }

@@ -251,7 +251,8 @@ impl Prepared {
         let directories = project.directories_of(&selected);
         let mut outline = changed_outline(&project, &stack, &plan, &deployed, home.as_ref());
         outline.extend(project.coverage(&plan).gaps(&selected));
-        let unrestored = &selected - &stored.record.restored;
+        let mut unrestored = &selected - &stored.record.restored;
+        unrestored.retain(|key| !stored.record.recovered.contains_key(key));
         outline.extend(empty_volumes(&unrestored, &plan, &deployed));
         let prepared = Self {
             given_paths: GivenPaths::find(&project, &stack, &plan, &deployed, home.as_ref()),

@@ -15,8 +15,8 @@ use orch_project::teardown::{Shared, Teardown};
 use super::{ANONYMOUS, Data, Files, KEYS, NAMED, Restore, Seen};
 use crate::base::ids::{CopyId, PlanId};
 use crate::base::time::Timestamp;
+use crate::control::stack::StackCommand;
 use crate::control::stack::data::stack_with_recovered_volumes;
-use crate::control::stack::{StackCommand, current_stack};
 use crate::control::{Command, VolumeCommand};
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::node::Availability;
@@ -195,8 +195,22 @@ impl Cluster {
         Seen { versions, data }
     }
 
+    /// The project's record, with the volumes that only the nodes know to be its own.
+    fn record(&self) -> Record {
+        let state = self.state();
+        let mut record = stack_with_recovered_volumes(&state, SHOP).record;
+        for volume in state.volumes() {
+            let mut labels = Labels::from([(NAMESPACE.to_owned(), SHOP.to_owned())]);
+            if labels::owner_of_anonymous(&volume.name, SHOP).is_some() {
+                labels.insert(labels::ANONYMOUS.to_owned(), "image".to_owned());
+            }
+            record.take_up_volume(SHOP, &volume.name, &labels);
+        }
+        record
+    }
+
     pub(super) fn up(&mut self, version: usize) {
-        let record = stack_with_recovered_volumes(&self.state(), SHOP).record;
+        let record = self.record();
         let specs = KEYS.map(|key| self.spec(key, version, &record));
         let world = &mut self.shop.world;
         let up = world.deployment(Deployment::default(), specs.into(), Graph::default());
@@ -233,13 +247,13 @@ impl Cluster {
     }
 
     pub(super) fn down(&mut self) {
-        let record = current_stack(&self.state(), SHOP).record;
+        let record = self.record();
         let id = self.begin_removal(Selection::default().removal(&record));
         self.finish(&id);
     }
 
     pub(super) fn remove(&mut self) {
-        let record = current_stack(&self.state(), SHOP).record;
+        let record = self.record();
         let removal = Teardown::new(SHOP, &record, &Shared::default(), &Names::new()).removal;
         let volumes = removal.volumes.clone();
         let id = self.begin_removal(removal);

@@ -204,3 +204,20 @@ fn removed_data_stays_removed_in_a_restored_cluster() {
     use Event::{BackUp, LoseCluster, LoseNode, Remove, Up, Write};
     play(&[Write, BackUp, LoseCluster, Remove, Up, LoseNode(0)]);
 }
+
+#[test]
+fn recovered_anonymous_volumes_are_mounted_once_in_any_generation() {
+    use Event::{BackUp, Down, LoseCluster, Up, Write};
+    play(&[Write, BackUp, LoseCluster, Down, Up]);
+    play(&[
+        Write,
+        BackUp,
+        Down,
+        Up,
+        Write,
+        BackUp,
+        LoseCluster,
+        Down,
+        Up,
+    ]);
+}
