@@ -53,10 +53,10 @@ pub struct Record {
     #[serde(skip_serializing_if = "Names::is_empty")]
     pub restored: Names,
     /// By the key of a service that is not deployed: the generation of its anonymous volumes that a
-    /// recovery has brought back, and that the record lacks. Its next `up` takes those. `None`
-    /// is the first generation. Only responses have this.
+    /// recovery has brought back, and that the record lacks. Its next `up` takes those. The
+    /// first generation is empty, because clients drop a `null`. Only responses have this.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub recovered: BTreeMap<String, Option<String>>,
+    pub recovered: BTreeMap<String, String>,
     /// The networks that it has created.
     pub networks: Names,
     /// The secrets that it has created.
@@ -231,7 +231,7 @@ impl Record {
     /// `--renew-anon-volumes` has left. A deployed service keeps its own, unless it `renews` them.
     pub fn generation(&self, key: &str, renews: bool) -> Option<String> {
         if !renews && let Some(generation) = self.recovered.get(key) {
-            return generation.clone();
+            return (!generation.is_empty()).then(|| generation.clone());
         }
         let rows = self.data.0.get(key).into_iter().flatten();
         // With `volumes_from`, it also has volumes of other services.

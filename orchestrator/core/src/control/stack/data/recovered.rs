@@ -44,7 +44,7 @@ pub fn stack_with_recovered_volumes(state: &State, name: &str) -> Stack {
         {
             record
                 .recovered
-                .insert(key.to_owned(), generation.map(str::to_owned));
+                .insert(key.to_owned(), generation.unwrap_or_default().to_owned());
         }
     }
     stack
