@@ -81,7 +81,7 @@ pub struct CpuTime {
     pub background: u64,
     /// In system calls and interrupts.
     pub kernel: u64,
-    /// Unused.
+    /// With nothing to run, or waiting for a disk.
     pub idle: u64,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Daemons keep their deadlines by the clock, however slow the machine is. If labs starve each
 //! other, their managers hold elections and count hosts as lost. No fixed number fits: three labs
-//! keep two fast processors busy, and one does that with two slow ones.
+//! keep two fast CPUs busy, and one does that with two slow ones.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};

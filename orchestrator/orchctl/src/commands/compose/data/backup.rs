@@ -58,7 +58,7 @@ async fn back_up(
     let name = name.map(|name| format!(" {name}")).unwrap_or_default();
     let project = &project.name;
     if let Err(error) = watched {
-        // Without an answer of the cluster, nobody here knows how the backup ends.
+        // If no manager responds, the backup may still complete.
         ensure!(
             error.is::<plans::Interrupted>() || error.is::<client::Error>(),
             "{error:#}\nBackup{name} of {project} is incomplete (ID {id:.12})"
