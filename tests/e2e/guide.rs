@@ -100,8 +100,8 @@ pub const BRANCHES: &str = "branches.md";
 pub const BRANCH_DATA: &str = "branch-data.md";
 /// This page is the scenario of `compose/deployments.rs`.
 pub const DEPLOYMENTS: &str = "deployments.md";
-/// This page is a scenario of `compose/backups.rs`.
-pub const PROJECT_BACKUPS: &str = "project-backups.md";
+/// These pages are a scenario of `compose/backups.rs`.
+pub const PROJECT_BACKUPS: [&str; 2] = ["keeping-data-safe.md", "project-backups.md"];
 /// This page needs hosts behind NAT, which the scenario in `nat.rs` has.
 pub const PROVIDERS: &str = "providers.md";
 /// This page needs Patroni, so `cargo xtask test heavy` plays it.
@@ -220,6 +220,7 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
         .into_iter()
         .chain(OF_SCHEDULES)
         .chain(TUTORIALS)
+        .chain(PROJECT_BACKUPS)
         .chain([
             LOST_HOSTS,
             BACKUP,
@@ -228,7 +229,6 @@ fn guide_pages_are_all_tested_and_each_orchctl_command_that_they_mention_is_run_
             BRANCHES,
             BRANCH_DATA,
             DEPLOYMENTS,
-            PROJECT_BACKUPS,
             POSTGRES,
             VPN,
             PROVIDERS,

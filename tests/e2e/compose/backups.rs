@@ -166,8 +166,11 @@ fn checkpoint_is_from_one_instant_and_fills_a_branch_and_a_restore() -> Result<(
 }
 
 #[test]
-fn guide_page_about_project_backups_works() -> Result<()> {
+fn guide_pages_about_project_backups_work() -> Result<()> {
     in_swarm(1, |stage| {
-        guide::play(stage, &Reader::new(stage.cluster.hosts())?, PROJECT_BACKUPS)
+        let reader = Reader::new(stage.cluster.hosts())?;
+        PROJECT_BACKUPS
+            .into_iter()
+            .try_for_each(|page| guide::play(stage, &reader, page))
     })
 }

@@ -26,6 +26,7 @@ mod resuming;
 mod scripts;
 mod sidecars;
 pub mod teardown;
+mod ways_back;
 
 use std::fs;
 use std::path::Path;

@@ -40,7 +40,11 @@ pub struct StackBackup {
     pub own: bool,
     /// Whether its volumes have been removed since.
     pub removed: bool,
-    /// The nodes that have it, if it is replaced data and in no repository.
+    /// Whether it is data that a restore has replaced.
+    pub replaced: bool,
+    /// Whether some of that is in no repository.
+    pub unsaved: bool,
+    /// The nodes that still have it.
     pub kept_on: Vec<String>,
 }
 

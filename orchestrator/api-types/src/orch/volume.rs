@@ -295,6 +295,9 @@ pub struct SkippedVolume {
     pub reason: String,
     /// Whether tasks may be running without its data.
     pub needed: bool,
+    /// Whether a user has removed the volume.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
 }
 
 /// A volume that tasks cannot use, with its best source: a copy, a snapshot, or neither.

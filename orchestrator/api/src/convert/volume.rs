@@ -142,7 +142,7 @@ pub fn tracked(state: &State, volume: &Volume) -> orch::Volume {
             taken_at: rfc3339(last.taken_at),
         }),
         next_backup: backups.plan.as_ref().map(|plan| rfc3339(plan.next_at)),
-        backup_error: backups.error.clone().unwrap_or_default(),
+        backup_error: backup_error(volume).unwrap_or_default(),
         installing: (volume.current.iter()).any(|copy| copy.status == CopyStatus::Staged),
         backup_repository: default_repository(state, volume).unwrap_or_default(),
         backup_warning: pause_warning(state, volume).unwrap_or_default(),
@@ -196,6 +196,12 @@ fn verification(state: &State, volume: &Volume) -> Option<orch::VolumeVerificati
     (described != orch::VolumeVerification::default()).then_some(described)
 }
 
+fn backup_error(volume: &Volume) -> Option<String> {
+    let of_archive = volume.archive_error();
+    let of_archive = of_archive.map(|it| format!("the data that a restore has replaced: {it}"));
+    volume.backups.error.clone().or(of_archive)
+}
+
 fn outcome(outcome: &Outcome) -> orch::VolumeOutcome {
     orch::VolumeOutcome {
         id: outcome.id.to_string(),
@@ -219,7 +225,7 @@ fn copies(state: &State, volume: &Volume) -> Vec<orch::VolumeCopy> {
     let old = volume.old_copies.iter().filter_map(|copy| {
         let delete_at = match copy.fate {
             Fate::Moved { delete_at } => delete_at,
-            Fate::Kept => None,
+            Fate::Kept => copy.expires_at(),
             Fate::Deleted => return None,
         };
         let node = state.node(&copy.place.node);

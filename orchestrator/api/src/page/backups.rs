@@ -26,7 +26,7 @@ use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::convert::volume as convert;
 use crate::error::ApiError;
-use crate::handlers::volumes::{collect, snapshots};
+use crate::handlers::volumes::{collect, parse_companions, snapshots};
 use crate::redact::mask_error;
 use crate::wire::extract::{JsonBody, Params, Path};
 
@@ -198,7 +198,7 @@ async fn back_up(
     Ok(())
 }
 
-/// The command for `?snapshot=ID&repository=SECRET`, and what it would replace now.
+/// The command for `?snapshot=ID&repository=SECRET&with=...`, and what it would replace now.
 async fn plan_restore(
     api: &Api,
     caller: &Caller,
@@ -215,6 +215,7 @@ async fn plan_restore(
         name: name.to_owned(),
         snapshot: Some(required("snapshot")?),
         repository: Some(required("repository")?),
+        companions: parse_companions(params.text("with"))?,
         ..RestoreRequest::default()
     }));
     let manager = api.manager()?;

@@ -35,7 +35,9 @@ pub use swarm::{backup_schedule, cluster, problem, receiver, token, writer};
 pub use tasks::task;
 use tasks::{attachment, container, data, image, replacement, sidecar, status, template_values};
 use volumes::claim;
-pub use volumes::{backups, cloning, freeze, lease, operation, ownership, repository, volume};
+pub use volumes::{
+    backups, cloning, freeze, lease, operation, ownership, replaced, repository, volume,
+};
 
 use std::collections::BTreeMap;
 

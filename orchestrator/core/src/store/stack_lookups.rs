@@ -11,7 +11,7 @@ use crate::base::ids::{FileId, NetworkId, ServiceId};
 use crate::objects::backups::{DeploymentStamp, ProjectStamp};
 use crate::objects::project_data::RestorePoint;
 use crate::objects::token::stack_of;
-use crate::objects::volume::{Fate, OldCopy};
+use crate::objects::volume::OldCopy;
 use crate::objects::{
     HistoryEntry, HistoryKey, Network, Service, ServiceSpec, Stack, StackPlan, StoredFile,
 };
@@ -117,11 +117,7 @@ impl State {
         point: &'a RestorePoint,
     ) -> impl Iterator<Item = (&'a String, &'a OldCopy)> {
         point.copies.iter().filter_map(|(name, copy)| {
-            let (mut old, id) = (self.volume(name)?.old_copies.iter(), &copy.as_ref()?.id);
-            Some((
-                name,
-                old.find(|it| it.id == *id && it.fate != Fate::Deleted)?,
-            ))
+            Some((name, self.volume(name)?.kept_copy(&copy.as_ref()?.id)?))
         })
     }
 

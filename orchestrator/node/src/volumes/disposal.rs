@@ -9,9 +9,10 @@ use anyhow::Result;
 use axum::body::{Body, to_bytes};
 use http::Request;
 use orch_core::base::ids::CopyId;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Volume;
 use orch_core::objects::disk::{DiskCopy, DiskState, StagingSource};
-use orch_core::objects::operation::VolumeReport;
+use orch_core::objects::operation::{CopyEvent, VolumeReport};
 use orch_core::tasks::agent::deletion::{Case, Evidence, Verdict, decide};
 use orchd_loops::{Backoff, long_round};
 use orchd_trust::durable;
@@ -26,6 +27,8 @@ use crate::engine::EngineVolume;
 /// `GET PATH/NAME` on a bulk connection: the [`Evidence`] about a volume.
 pub const EVIDENCE_PATH: &str = "/orch/volume-evidence";
 const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an order that the leader has stored may take to arrive.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first interval while a verdict is pending. It doubles up to [`SWEEP_INTERVAL`].
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -86,6 +89,15 @@ impl Volumes {
                 self.restore_sources().remove(key);
             }
         }
+        let assignment = self.assignment();
+        self.proofs().retain(|(id, name), _| {
+            let mut old_copies = assignment
+                .volumes
+                .get(name)
+                .into_iter()
+                .flat_map(|it| &it.old_copies);
+            old_copies.any(|old| old.id == *id)
+        });
         for volume in volumes {
             let Some(layout) = Layout::of(&volume) else {
                 continue;
@@ -182,12 +194,14 @@ impl Volumes {
             DiskState::Staged { source, .. } => Some(source),
             DiskState::Active | DiskState::Released { .. } | DiskState::Retired => None,
         };
-        let has_snapshot = match (source, restic) {
-            (Some(StagingSource::Snapshot(id)), Some(restic)) => {
+        let proof = self.proofs().get(&key).cloned();
+        let has_snapshot = match (source, restic, proof) {
+            (None, _, Some(proof)) => matches!(proof.holds(layout, copy).await, Ok(true)),
+            (Some(StagingSource::Snapshot(id)), Some(restic), _) => {
                 let listed = timeout(EVIDENCE_TIMEOUT, restic.has_snapshot(id)).await;
                 matches!(listed, Ok(Ok(true)))
             }
-            (_, _) => false,
+            (_, _, _) => false,
         };
         // A backup's capture needs no manager, because its source is on this disk.
         let is_capture = matches!(source, Some(StagingSource::Copy { id, .. })
@@ -282,7 +296,7 @@ impl Volumes {
     }
 
     /// Fails unless a volume's disk has room for this many bytes. Kept captures give way, and then
-    /// the sources of verified moves, before their day is over.
+    /// the sources of verified moves and the uploaded copies, before their day is over.
     pub(super) async fn ensure_space(&self, layout: &Layout, bytes: u64) -> Result<()> {
         let check = || {
             let root = layout.root().to_owned();
@@ -294,8 +308,33 @@ impl Volumes {
         if check().await.is_ok() {
             return Ok(());
         }
+        self.expire_uploaded_copies().await;
         self.sweep_once(Space::Short).await?;
         check().await.map_err(|error| self.name_old_copies(error))
+    }
+
+    /// Only the leader can order that, because an undo may count on such a copy.
+    async fn expire_uploaded_copies(&self) {
+        let uploaded = |assignment: &Assignment| {
+            let mut reports = Vec::new();
+            for (name, volume) in &assignment.volumes {
+                let here = volume
+                    .old_copies
+                    .iter()
+                    .filter(|old| old.place.node == self.node);
+                reports.extend(here.filter(|old| old.expires_at().is_some()).map(|old| {
+                    let (name, id, event) = (name.clone(), old.id.clone(), CopyEvent::InTheWay);
+                    VolumeReport::Copy { name, id, event }
+                }));
+            }
+            reports
+        };
+        let reports = uploaded(&self.assignment());
+        if !reports.is_empty() && self.client.report_storage(&reports).await.is_ok() {
+            timeout(ORDER_TIMEOUT, self.until(|next| uploaded(next).is_empty()))
+                .await
+                .ok();
+        }
     }
 
     /// Adds to an error about missing space which copies a user could remove from this node.

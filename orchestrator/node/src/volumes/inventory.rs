@@ -151,7 +151,7 @@ impl Layout {
     }
 
     /// The directory that contains a copy's `_data`.
-    fn directory_of(&self, id: &CopyId) -> PathBuf {
+    pub(super) fn directory_of(&self, id: &CopyId) -> PathBuf {
         let beside = Some(self.beside(id)).filter(|path| path.join(DATA).exists());
         let partial = Some(self.partial(id)).filter(|path| path.exists());
         beside.or(partial).unwrap_or_else(|| self.root().to_owned())
@@ -221,12 +221,17 @@ impl Layout {
             None if copy.is_in_place => fs::metadata(self.root().join(MARKER))?.modified()?.into(),
             None => return Ok(false),
         };
-        let limit = Duration::from_nanos((released + CLOCK_MARGIN).as_nanos()).as_secs();
+        Ok(self.is_written_since(&copy.id, released))
+    }
+
+    /// Whether anything in a copy has changed since a time.
+    pub(super) fn is_written_since(&self, id: &CopyId, time: Timestamp) -> bool {
+        let limit = Duration::from_nanos((time + CLOCK_MARGIN).as_nanos()).as_secs();
         let is_later = |seconds: i64| u64::try_from(seconds).is_ok_and(|time| time > limit);
         // Setting a copy aside changes the change time of its root.
-        let mut files = self.walk(&copy.id);
+        let mut files = self.walk(id);
         let root = files.next();
-        Ok(root.is_some_and(|root| is_later(root.mtime())) || files.any(|f| is_later(f.ctime())))
+        root.is_some_and(|root| is_later(root.mtime())) || files.any(|f| is_later(f.ctime()))
     }
 }
 

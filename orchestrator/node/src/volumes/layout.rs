@@ -118,9 +118,18 @@ impl Layout {
     }
 
     pub(super) fn mark(&self, marker: Marker) -> io::Result<()> {
+        self.describe(&self.root, marker)
+    }
+
+    /// Gives a copy beside the data the description that each snapshot has.
+    pub(super) fn describe_copy(&self, id: &CopyId) -> io::Result<()> {
+        self.describe(&self.beside(id), Marker::Superseded(id.clone()))
+    }
+
+    fn describe(&self, directory: &Path, marker: Marker) -> io::Result<()> {
         let labels = self.labels.clone();
         let json = serde_json::to_vec(&Description { marker, labels })?;
-        durable::write(&self.root.join(MARKER), &json)
+        durable::write(&directory.join(MARKER), &json)
     }
 
     pub(super) fn is_empty(&self) -> io::Result<bool> {

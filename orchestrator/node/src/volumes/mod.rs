@@ -19,6 +19,7 @@
 //! | `programs`, `remap` | the versions of rsync and restic, and the engine's `userns-remap` |
 //! | `check`, `jobs` | reads a repository for the leader; how many restics run at once |
 //! | `backup`, `restic`, `retention`, `freeze` | backups and restores |
+//! | `archive` | uploads the copies that restores have replaced |
 //! | `hook` | runs a backup's hooks, and stops them |
 //! | `captures`, `mirror` | keep a backup's local copy for the next one, and update it |
 //! | `lease` | keeps a node without a lease away from the repository |
@@ -96,6 +97,7 @@ pub struct Volumes {
     /// Has one permit.
     sweeping: Arc<Semaphore>,
     restore_sources: disposal::RestoreSources,
+    proofs: backups::archive::Proofs,
     holding: Arc<holder::Holding>,
 }
 
@@ -127,6 +129,7 @@ impl Volumes {
             reported_at: watch::Sender::new(Instant::now()),
             sweeping: Arc::new(Semaphore::new(1)),
             restore_sources: Arc::default(),
+            proofs: Arc::default(),
             holding: Arc::default(),
         }
     }

@@ -24,7 +24,7 @@ use super::transfer::copier::Copier;
 use super::{Layout, Volumes, on_disk};
 
 /// Bytes that a copy never takes, so that the Raft log and the engine on the same disk continue.
-const RESERVE: u64 = 256 << 20;
+pub(super) const RESERVE: u64 = 256 << 20;
 const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 /// On ext4, a sync of the Raft log waits for other files' dirty pages.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
@@ -99,6 +99,7 @@ impl Worker {
                         .await
                 }
                 Work::Check(check) => self.check(check).await,
+                Work::Archive(archive) => Box::pin(self.archive(archive)).await,
             }
         };
         let result = panics::contain(working).await;

@@ -50,7 +50,15 @@ pub fn project_backup_row(backup: &StackBackup, zone: &TimeZone) -> Row {
         "incomplete"
     };
     let author = if !backup.kept_on.is_empty() {
-        format!(", replaced data on {}", backup.kept_on.join(" and "))
+        let upload = if backup.unsaved { ", not uploaded" } else { "" };
+        format!(
+            ", replaced data on {}{upload}",
+            backup.kept_on.join(" and ")
+        )
+    } else if backup.replaced {
+        ", replaced data".to_owned()
+    } else if backup.volumes.is_empty() && !backup.complete {
+        ", with no data in the repository".to_owned()
     } else if !backup.own {
         ", by another writer".to_owned()
     } else if backup.removed {

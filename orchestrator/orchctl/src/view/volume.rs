@@ -141,11 +141,17 @@ pub fn snapshot_rows(snapshots: &[VolumeSnapshot], now: Timestamp) -> Vec<Row> {
             "descendant" | "sibling" => Some(format!("by restored copy {writer}")),
             _ => None,
         };
+        let follows_other_data = snapshots.iter().any(|other| {
+            other.volume == snapshot.volume
+                && other.timeline != snapshot.timeline
+                && other.time < snapshot.time
+        });
         let companions = Vec::from_iter(snapshot.companions.keys().map(String::as_str));
         let facts = [
             snapshot.default.then_some("default"),
             (!snapshot.complete).then_some("incomplete"),
-            snapshot.started_empty.then_some("started empty"),
+            (snapshot.purpose == "replaced").then_some("replaced data"),
+            (snapshot.started_empty && follows_other_data).then_some("started empty"),
             author.as_deref(),
         ];
         vec![

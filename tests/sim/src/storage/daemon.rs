@@ -12,6 +12,7 @@ use orch_core::objects::operation::{
     Backup, Check, CopyEvent, OperationEvent, Phase, Progress, Restore, VolumeReport, Work,
 };
 use orch_core::objects::options::volumes::Consistency;
+use orch_core::objects::replaced::Archive;
 use orch_core::objects::{Operation, Volume};
 use orch_core::tasks::agent::deletion::{Case, Evidence, Verdict, decide};
 use orch_core::tasks::agent::volume::{Marker, differences};
@@ -119,9 +120,12 @@ impl Daemon<'_> {
     ) -> Result<Vec<(CopyId, CopyEvent)>, Violation> {
         let case = Case {
             is_disk_short: self.has_faults && self.dice.percent(2),
-            has_snapshot: true,
+            has_snapshot: copy.is_staged() || self.is_archived(name, &copy.id),
             ..Case::of(copy, record, &self.hosts[self.index].id)
         };
+        if case.is_disk_short && case.listed.is_some_and(|old| old.expires_at().is_some()) {
+            return Ok(vec![(copy.id.clone(), CopyEvent::InTheWay)]);
+        }
         if !case.is_candidate() {
             return Ok(Vec::new());
         }
@@ -158,6 +162,7 @@ impl Daemon<'_> {
             _ if self.dice.percent(60) => Some(OperationEvent::Progress(Progress::default())),
             (Work::Restore(restore), _) => Some(self.fetch(operation, restore)?),
             (Work::Check(check), _) => Some(self.survey(check)),
+            (Work::Archive(archive), _) => Some(self.archive(archive)),
             (Work::Clone(cloning), _) => self.clone_volumes(operation, cloning),
             (Work::Move { .. }, _) => self.copy(operation),
             (Work::Backup(backup), Phase::Uploading) => self.save(operation, backup, assignment),
@@ -275,6 +280,7 @@ impl Daemon<'_> {
                 let retention = Retention {
                     operation: operation.id.clone(),
                     rules: backup.method.keep.clone(),
+                    checkpoint_rules: backup.checkpoint_rules.clone(),
                     latest: id.clone(),
                     now: time.min(began_at),
                 };
@@ -294,6 +300,7 @@ impl Daemon<'_> {
                 head,
                 author: repository.line.clone(),
                 began_at,
+                is_replaced: false,
                 is_deleted: false,
             });
         }
@@ -303,6 +310,60 @@ impl Daemon<'_> {
             flaw: None,
             message: String::new(),
         })
+    }
+
+    fn head_of(&self, name: &str, id: &CopyId) -> Option<u64> {
+        let mut copies = self.hosts[self.index].disk.0.get(name)?.copies();
+        Some(copies.find(|(own, _)| *own == id)?.1.head)
+    }
+
+    fn is_archived(&self, name: &str, id: &CopyId) -> bool {
+        let (head, mut saved) = (self.head_of(name, id), self.history.repository.present());
+        saved.any(|it| it.is_replaced && it.volume == name && Some(it.head) == head)
+    }
+
+    fn archive(&mut self, archive: &Archive) -> OperationEvent {
+        let Some(head) = self.head_of(&archive.volume, &archive.copy) else {
+            return failed("its data is missing");
+        };
+        let upload = Upload {
+            id: CopyId::from_random(self.dice.bits()),
+            stamp: Some(archive.stamp.clone()),
+        };
+        let [snapshot, receipt] = [(); 2].map(|()| format!("{:032x}", self.dice.bits()));
+        let sizes = BTreeMap::from([(archive.volume.clone(), 0)]);
+        let repository = &mut self.history.repository;
+        for (id, volume, tags) in [
+            (
+                snapshot.clone(),
+                archive.volume.clone(),
+                upload.tags_of_replaced(archive, None),
+            ),
+            (receipt, String::new(), upload.receipt_tags(&sizes)),
+        ] {
+            let (time, host) = (archive.time, snapshots::host(archive.stamp.writer.id()));
+            repository.saved.push(Saved {
+                listed: Listed {
+                    id,
+                    time,
+                    host,
+                    tags,
+                    size: None,
+                },
+                volume,
+                head,
+                author: repository.line.clone(),
+                began_at: archive.time,
+                is_replaced: true,
+                is_deleted: false,
+            });
+        }
+        OperationEvent::Saved {
+            snapshots: BTreeMap::from([(archive.volume.clone(), snapshot)]),
+            pause: None,
+            flaw: None,
+            message: String::new(),
+        }
     }
 
     fn survey(&mut self, check: &Check) -> OperationEvent {

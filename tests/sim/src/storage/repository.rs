@@ -27,6 +27,8 @@ pub(crate) struct Saved {
     pub author: Vec<u64>,
     /// When its backup really began.
     pub began_at: Timestamp,
+    /// Whether it has data that a restore has replaced.
+    pub is_replaced: bool,
     pub is_deleted: bool,
 }
 

@@ -105,12 +105,24 @@ pub(crate) async fn delete<F: Future<Output = Result<Option<String>, ApiError>>>
 ) -> Result<StackVolumes, ApiError> {
     let mut kept = spare_shared(manager, stack, &mut params);
     kept.extend(spare_mounted(manager, &mut params).await?);
+    let before = manager.state();
     for name in names(&params) {
         if manager.state().volume_by_name(name).is_some() {
             run(Command::Volume(VolumeCommand::Remove(name.to_owned()))).await?;
         }
     }
-    let mut removed = ask_all(manager.clone(), Method::DELETE, stack, &params).await;
+    // A node that is down holds up no project that it has never had.
+    let is_needed = |node: &Node| {
+        let has_copy = |name: &str| {
+            let mut listed = before
+                .volume_by_name(name)
+                .into_iter()
+                .flat_map(|it| it.nodes());
+            node.has_volume(name) || listed.any(|id| *id == node.id)
+        };
+        node.may_serve() || names(&params).into_iter().any(has_copy)
+    };
+    let mut removed = ask(manager, Method::DELETE, stack, &params, is_needed).await;
     removed.errors.extend(kept);
     Ok(removed)
 }
@@ -172,6 +184,17 @@ pub(crate) async fn ask_all(
     stack: &str,
     params: &Params,
 ) -> StackVolumes {
+    ask(&manager, method, stack, params, |_| true).await
+}
+
+/// A node's silence is an error only if it `is_needed`.
+async fn ask(
+    manager: &Control,
+    method: Method,
+    stack: &str,
+    params: &Params,
+    is_needed: impl Fn(&Node) -> bool,
+) -> StackVolumes {
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let path = format!(
         "{}?names={}&report={}&copies={}",
@@ -186,7 +209,10 @@ pub(crate) async fn ask_all(
         REMOVE_TIMEOUT
     };
     let mut all = StackVolumes::default();
-    for (node, response) in call::all(&manager, method.clone(), &path, timeout).await {
+    for (node, response) in call::all(manager, method.clone(), &path, timeout).await {
+        if response.is_err() && !is_needed(&node) {
+            continue;
+        }
         let own = response.unwrap_or_else(|error| StackVolumes {
             volumes: Vec::from_iter(
                 reported(&node, stack, params).filter(|_| method == Method::GET),
@@ -203,7 +229,7 @@ pub(crate) async fn ask_all(
             .extend(own.volumes.into_iter().map(|volume| NodeVolume {
                 node: node.name().to_owned(),
                 reported: node.has_volume(&volume.name),
-                superseded: is_superseded(&manager, &node, &volume.name),
+                superseded: is_superseded(manager, &node, &volume.name),
                 untracked: manager.state().volume_by_name(&volume.name).is_none(),
                 ..volume
             }));

@@ -141,7 +141,7 @@ async fn act(
 }
 
 /// Parses `VOLUME=SNAPSHOT,...`.
-fn parse_companions(text: &str) -> Result<BTreeMap<String, String>, ApiError> {
+pub fn parse_companions(text: &str) -> Result<BTreeMap<String, String>, ApiError> {
     let pairs = text.split_terminator(',').map(|pair| {
         let invalid = || ApiError::bad_request(format!("with: {pair:?} is not VOLUME=SNAPSHOT"));
         let (name, snapshot) = pair.split_once('=').ok_or_else(invalid)?;

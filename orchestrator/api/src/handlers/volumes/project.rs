@@ -10,10 +10,12 @@ use orch_api_types::orch::{
     PlanAccepted, RestoredVolume, SavedDeployment, StackBackup, StackBackupRequest, StackBackups,
     StackRestorePreview, StackRestoreRequest,
 };
+use orch_core::base::ids::PlanId;
 use orch_core::base::time::Timestamp;
 use orch_core::control::Command;
 use orch_core::control::stack::data::{self, Moment, ProjectBackup, ProjectRestore};
 use orch_core::control::stack::{StackCommand, current_stack};
+use orch_core::objects::Stack;
 use orch_core::objects::backups::DeploymentStamp;
 use orch_core::objects::project_data::RestorePoint;
 use orch_core::store::State as Store;
@@ -110,21 +112,31 @@ fn checkpoint_row(state: &Store, checkpoint: &Checkpoint<'_>) -> StackBackup {
         deployment: checkpoint.deployment().map(saved_deployment),
         own: viewpoint(state, &first.volume).relation(first) == Relation::Own,
         removed: checkpoint.snapshots.iter().all(is_removed),
-        kept_on: Vec::new(),
+        replaced: first.is_replaced(),
+        ..StackBackup::default()
     }
 }
 
 /// With the time at which its data was replaced.
 fn point_row(state: &Store, point: &RestorePoint) -> Option<(Timestamp, StackBackup)> {
+    let stamp = point.stamp.as_ref()?.project.as_ref()?;
     let copies = Vec::from_iter(state.kept_copies(point));
     let time = copies.iter().map(|(_, copy)| copy.since).max()?;
     let nodes = BTreeSet::from_iter(copies.iter().map(|(_, it)| it.place.hostname.clone()));
+    let all = point
+        .copies
+        .iter()
+        .filter_map(|(name, copy)| Some((name, copy.as_ref()?)));
     let row = StackBackup {
         id: point.id()?.to_string(),
         time: rfc3339(time),
-        volumes: copies.iter().map(|(name, _)| (*name).clone()).collect(),
-        complete: copies.len() == point.copies.values().flatten().count(),
-        deployment: replaced_deployment(point),
+        volumes: all.clone().map(|(name, _)| name.clone()).collect(),
+        complete: all
+            .clone()
+            .all(|(name, it)| it.archived.is_some() || copies.iter().any(|(own, _)| *own == name)),
+        replaced: true,
+        unsaved: all.clone().any(|(_, it)| it.archived.is_none()),
+        deployment: stamp.deployment.as_ref().map(saved_deployment),
         own: true,
         kept_on: Vec::from_iter(nodes),
         ..StackBackup::default()
@@ -141,14 +153,31 @@ async fn list(
     let readings = read(&api, &manager, &stack, params.text("repository")).await;
     let state = manager.state();
     let checkpoints = data::checkpoints(&state, &stack, &readings.repositories);
-    let saved = checkpoints
-        .iter()
-        .map(|it| (it.time(), checkpoint_row(&state, it)));
     let stack = current_stack(&state, &stack);
     let kept = stack
         .restore_points()
         .filter_map(|it| point_row(&state, it));
-    let mut rows = Vec::from_iter(saved.chain(kept));
+    let mut rows = Vec::from_iter(kept);
+    for checkpoint in &checkpoints {
+        if rows.iter().all(|(_, row)| row.id != checkpoint.id) {
+            rows.push((checkpoint.time(), checkpoint_row(&state, checkpoint)));
+        }
+    }
+    if readings.errors.is_empty() && params.text("repository").is_empty() {
+        for (id, entry) in data::vanished(&state, &stack.name, &checkpoints) {
+            let row = StackBackup {
+                id: id.to_string(),
+                time: rfc3339(entry.meta.created_at),
+                deployment: Some(SavedDeployment {
+                    number: entry.key.number,
+                    commit: entry.origin.commit.clone(),
+                }),
+                own: true,
+                ..StackBackup::default()
+            };
+            rows.push((entry.meta.created_at, row));
+        }
+    }
     rows.sort_by_key(|(time, _)| *time);
     Ok(Json(StackBackups {
         backups: rows.into_iter().map(|(_, row)| row).collect(),
@@ -169,13 +198,26 @@ async fn remove(
     let manager = api.manager()?;
     let readings = require_all(read(&api, &manager, &stack, params.text("repository")).await)?;
     let state = manager.state();
-    if current_stack(&state, &stack).restore_point(&id).is_some() {
+    let point = current_stack(&state, &stack).restore_point(&id).cloned();
+    if point.is_some_and(|point| state.kept_copies(&point).next().is_some()) {
         return Err(ApiError::bad_request(format!(
             "{id:.12} is replaced data on the nodes: delete it with \"orchctl volume rm \
              --old-copies VOLUME\""
         )));
     }
     let checkpoints = data::checkpoints(&state, &stack, &readings.repositories);
+    let release = async |id: &PlanId| {
+        let (stack, id) = (stack.clone(), id.clone());
+        let command = StackCommand::ForgetCheckpoint { stack, id };
+        caller
+            .run(&manager, Command::Stack(command))
+            .await
+            .map(drop)
+    };
+    let vanished = data::vanished(&state, &stack, &checkpoints);
+    if let Some((id, _)) = vanished.into_iter().find(|(own, _)| own.as_str() == id) {
+        return release(id).await;
+    }
     let Some(found) = checkpoints.iter().find(|found| found.id == id) else {
         let reason = format!("project {stack} has no backup with the ID {id}");
         return Err(ApiError::new(http::StatusCode::NOT_FOUND, reason));
@@ -185,10 +227,8 @@ async fn remove(
         ApiError::bad_request(format!("cannot remove backup {id}: {reason}"))
     })?;
     // This comes first, because a backup that is gone cannot be removed again.
-    if let Some(set) = found.first().set().filter(|set| set.name.is_some()) {
-        let id = set.id.clone();
-        let release = StackCommand::ReleaseCode { stack, id };
-        caller.run(&manager, Command::Stack(release)).await?;
+    if let Some(set) = found.first().set() {
+        release(&set.id).await?;
     }
     let mut rest = found.snapshots.clone();
     for contents in &readings.repositories {
@@ -253,7 +293,7 @@ async fn preview(
                  --with-deployment",
             ));
         }
-        let preview = preview_point(&state, &point, order);
+        let preview = preview_point(&state, &project, &point, order);
         (state, preview)
     };
     let restore = restore_of(&caller, stack, preview.order.clone());
@@ -296,13 +336,27 @@ fn preview_backup(
     })
 }
 
-fn preview_point(state: &Store, point: &RestorePoint, order: RestoreOrder) -> StackRestorePreview {
+fn preview_point(
+    state: &Store,
+    stack: &Stack,
+    point: &RestorePoint,
+    order: RestoreOrder,
+) -> StackRestorePreview {
     let deployment = replaced_deployment(point);
-    let volumes = state.kept_copies(point).map(|(name, copy)| RestoredVolume {
-        name: name.clone(),
-        snapshot: None,
-        time: rfc3339(copy.since),
-        deployment: deployment.clone(),
+    // The dry run says why there are none.
+    let snapshots = data::snapshots_of_point(state, stack, point).unwrap_or_default();
+    let volumes = point.copies.iter().filter_map(|(name, copy)| {
+        let (copy, target) = (copy.as_ref()?, stack.record.successor(name, &stack.name));
+        let time = match &copy.archived {
+            Some(archived) => archived.time,
+            None => state.volume(name)?.kept_copy(&copy.id)?.since,
+        };
+        Some(RestoredVolume {
+            name: target.clone(),
+            snapshot: snapshots.get(target).map(|it| it.id.clone()),
+            time: rfc3339(time),
+            deployment: deployment.clone(),
+        })
     });
     StackRestorePreview {
         volumes: volumes.collect(),

@@ -70,6 +70,7 @@ pub(super) async fn plan(
                 name,
                 reason: skipped.reason,
                 needed: skipped.is_needed,
+                removed: skipped.is_removed,
             });
         }
     }

@@ -134,7 +134,9 @@ function remarks(snapshot, usual = snapshot) {
  * @returns {Markup}
  */
 function Restore({ volume: { name, nodes }, snapshot: { ID, Time, Repository, Companions = {} }, onEnd }) {
-  const path = `volumes/${name}/restore?${new URLSearchParams({ snapshot: ID, repository: Repository })}`;
+  const companions = Object.entries(Companions).map(([other, id]) => `${other}=${id}`).join(",");
+  const query = new URLSearchParams({ snapshot: ID, repository: Repository, with: companions });
+  const path = `volumes/${name}/restore?${query}`;
   /** @type {{value: Replacement | null, error: string}} */
   const { value: plan, error } = useResponse(path);
   const others = Object.keys(plan?.volumes ?? {}).filter((other) => other !== name);
@@ -145,12 +147,9 @@ function Restore({ volume: { name, nodes }, snapshot: { ID, Time, Repository, Co
     plan.volumes[name] && `The present data stays on ${nodes.join(", ")} as an old copy.`,
   ];
   const together = others.length > 0 && `Also replaced, from the same backup if it has them: ${others.join(", ")}.`;
-  const left = plan ? Object.keys(Companions).filter((other) => !others.includes(other)) : [];
-  const apart = left.length > 0 &&
-    `Saved with it, but not restored: ${left.join(", ")}. "orchctl volume restore" takes all.`;
   return html`
     <${Confirm} question="Replace the data of ${name} with snapshot ${ID.slice(0, 8)}?" label="Replace data"
-      isDestructive effects=${effects ?? []} warnings=${[together, apart, error]}
+      isDestructive effects=${effects ?? []} warnings=${[together, error]}
       act=${plan && (() => post(path, plan))} onEnd=${onEnd} />
   `;
 }

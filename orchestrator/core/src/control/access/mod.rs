@@ -294,7 +294,9 @@ fn lowest_role(state: &State, command: &Command) -> Role {
         Command::UpdateCluster { .. }
         | Command::Token(_)
         | Command::Receiver(_)
-        | Command::Stack(StackCommand::ReportDeletion { .. } | StackCommand::ReleaseCode { .. })
+        | Command::Stack(
+            StackCommand::ReportDeletion { .. } | StackCommand::ForgetCheckpoint { .. },
+        )
         | Command::Backup(_) => Role::Admin,
     }
 }

@@ -65,8 +65,8 @@ pub enum StackCommand {
     Backup(Box<ProjectBackup>),
     /// Replaces its data. Returns the id of the plan.
     Restore(Box<ProjectRestore>),
-    /// Releases the images and files that a named checkpoint keeps, before that is deleted.
-    ReleaseCode {
+    /// Releases the code of a named checkpoint, or ends a restore point, before that is deleted.
+    ForgetCheckpoint {
         /// The name of its stack.
         stack: String,
         /// The checkpoint.
@@ -136,7 +136,7 @@ impl StackCommand {
             Self::Backup(backup) => &backup.stack,
             Self::Restore(restore) => &restore.stack,
             Self::NoteImages { stack, .. }
-            | Self::ReleaseCode { stack, .. }
+            | Self::ForgetCheckpoint { stack, .. }
             | Self::Cancel { stack, .. }
             | Self::ReportDeletion { stack, .. } => stack,
         }
@@ -248,7 +248,7 @@ pub(super) fn run(tx: &mut Tx<'_>, command: StackCommand) -> Result<Option<Strin
         StackCommand::Submit(submission) => return Ok(Some(submit(tx, &submission)?.into())),
         StackCommand::Backup(backup) => return Ok(Some(backup.begin(tx)?.into())),
         StackCommand::Restore(restore) => return Ok(Some(restore.begin(tx)?.id.into())),
-        StackCommand::ReleaseCode { stack, id } => retention::release_code(tx, &stack, &id),
+        StackCommand::ForgetCheckpoint { stack, id } => data::forget_checkpoint(tx, &stack, &id),
         StackCommand::NoteImages { stack, images } => record::note_images(tx, &stack, images),
         StackCommand::Cancel { stack, id } => {
             let mut stored = find_plan(tx, &stack, &id)?;

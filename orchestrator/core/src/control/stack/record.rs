@@ -10,7 +10,7 @@ use orch_project::record::Record;
 use orch_project::released::HOME_SUFFIX;
 use orch_project::translate::{Objects, ServiceFacts};
 
-use super::{released, retention};
+use super::{data, released, retention};
 use crate::base::ids::ProjectId;
 use crate::control::networking::confinement::host_names;
 use crate::objects::mount::{Mount, MountSource};
@@ -18,6 +18,7 @@ use crate::objects::token::stack_of;
 use crate::objects::{FileKind, PlanInput, Service, Stack, StackPlan};
 use crate::store::{ObjectKey, State, Tx};
 use crate::tasks::orchestrate::replica_slots;
+use crate::volumes::volume_lifecycle::replaced;
 
 /// The volumes of further slots are recorded only once their tasks have a node.
 pub(super) const PREDICTED_SLOTS: usize = 256;
@@ -133,11 +134,15 @@ fn stored_stack(state: &State, name: &str) -> Stack {
 pub(super) fn store(tx: &mut Tx<'_>, mut stack: Stack) {
     if stack.record.id.is_none() {
         stack.record.id = Some(ProjectId::from_random(tx.random()).into());
+        if let Some(last) = stack.last_restore.as_mut().filter(|it| it.stamp.is_none()) {
+            last.stamp = replaced::stamp(tx, Some(&stack.name));
+        }
         for config in released::configs(tx, &stack.name) {
             stack.record.configs.remove(&config.spec.name);
             tx.remove(ObjectKey::File(config.id.clone()));
         }
     }
+    data::end_expired_points(tx, &mut stack);
     let is_deploying =
         |stored: &Arc<StackPlan>| stored.stack == stack.name && stored.plan.is_deployment();
     if stack.record.services.is_empty() && !tx.unfinished_plans().any(is_deploying) {

@@ -8,6 +8,7 @@ use super::history::restores_alike;
 use crate::base::ids::PlanId;
 use crate::objects::{HistoryEntry, StackPlan};
 use crate::store::{ObjectKey, Tx};
+use crate::volumes::volume_lifecycle::checkpoints::operations;
 
 /// How many deployments a project remembers, apart from older ones that it can return to.
 const REMEMBERED: usize = 10;
@@ -80,7 +81,9 @@ pub(super) fn release_code(tx: &mut Tx<'_>, stack: &str, checkpoint: &PlanId) {
 /// could delete it.
 pub(super) fn release_failed_backup(tx: &mut Tx<'_>, stored: &StackPlan) {
     let mut steps = stored.plan.steps.iter();
-    if steps.all(|step| step.state != StepState::Done) {
+    // The nodes finish the backups of a plan that was canceled.
+    let is_running = operations(tx, stored.id.as_str()).next().is_some();
+    if !is_running && steps.all(|step| step.state != StepState::Done) {
         release_code(tx, &stored.stack, &stored.id);
     }
 }

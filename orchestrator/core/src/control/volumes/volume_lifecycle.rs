@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::adoption::{companions, copy_to_adopt, is_adopted, replaced_by_restore};
 use crate::base::ids::{CopyId, NodeId};
 use crate::control::ControlError;
-use crate::objects::lineage::Origin;
+use crate::volumes::volume_lifecycle::kept::{companions, is_adopted, replaced_by_restore};
+
 use crate::objects::operation::Request;
 use crate::objects::options::volumes::{POLICY, Policy};
-use crate::objects::volume::{CopyStatus, CurrentCopy, Fate};
-use crate::objects::{Node, ServiceSpec, Volume, VolumeCopy};
+use crate::objects::volume::Fate;
+use crate::objects::{Node, ServiceSpec, Volume};
 use crate::store::{State, Tx};
-use crate::tasks::orchestrate;
+
 use crate::volumes::volume_binding::{self, Group};
-use crate::volumes::volume_lifecycle::{self, RestoreRequest, clones, recovery};
+use crate::volumes::volume_lifecycle::{self, Initiator, RestoreRequest, Source, Switch, clones};
 
 /// The longest name that a directory can have.
 const MAX_NAME_LEN: usize = 255;
@@ -180,106 +180,36 @@ fn adopt(
     if is_adopted(&volume, &node, copy.as_ref()) {
         return Ok(());
     }
-    let companions = companions(tx, &volume, &node, copy.as_ref())?;
-    switch_copy(tx, name, &node, copy)?;
-    for (name, copy) in companions {
-        switch_copy(tx, &name, &node, Some(copy))?;
-    }
-    Ok(())
+    let companions = companions(tx, &volume, &node, copy.as_ref())?.into_iter();
+    let copies = companions.map(|(name, copy)| (name, Some(copy)));
+    let copies = copies.chain([(name.clone(), copy)]).collect();
+    switch(
+        tx,
+        Source::Kept {
+            copies,
+            on: node.id.clone(),
+        },
+    )
 }
 
-/// Makes a copy on a node the current one of a single volume.
-pub(crate) fn switch_copy(
-    tx: &mut Tx<'_>,
-    name: &String,
-    node: &Node,
-    copy: Option<CopyId>,
-) -> Result<(), ControlError> {
-    let mut volume = find_idle(tx, name)?;
-    let is_owner = volume.owner() == Some(&node.id);
-    let former = volume.current.as_ref().filter(|_| is_owner);
-    let former = former.map(|current| current.id.clone());
-    let timeline = CopyId::from_random(tx.random());
-    let (id, generation, status) = match copy_to_adopt(&volume, node, copy.as_ref()) {
-        Some((id, generation)) => (id, generation, CopyStatus::Recalled),
-        None if copy.is_none() && has_data(node, name) => {
-            (timeline.clone(), 0, CopyStatus::Adopted)
-        }
-        None => {
-            return Err(ControlError::FailedPrecondition(format!(
-                "node {} has no such copy of volume {name}: see \"orchctl volume inspect {name}\"",
-                node.name()
-            )));
-        }
-    };
-    let on_disk = node.disk_volume(name).and_then(|disk| disk.copy(&id));
-    let needs_swap = on_disk.is_some_and(|copy| !copy.is_in_place);
-    let other_user = volume_lifecycle::other_user(tx, &node.id, &BTreeSet::from([name.clone()]));
-    if let Some(reason) = other_user.filter(|_| needs_swap) {
-        return Err(ControlError::FailedPrecondition(reason));
-    }
-    let is_same_copy = former.as_ref() == Some(&id);
-    let mut next = CurrentCopy::new(id.clone(), VolumeCopy::on(node), status);
-    next = next.beginning(timeline, Origin::Existing, tx.now());
-    next.lineage
-        .iter_mut()
-        .for_each(|new| new.generation = generation + 1);
-    // What is in the volume is the new copy, so the former ID would name nothing else.
-    volume
-        .current
-        .take_if(|_| is_same_copy || (is_owner && status == CopyStatus::Adopted));
-    volume.old_copies.retain(|old| old.id != id);
-    volume.replace_copy(Some(next), tx.now());
-    volume_binding::follow_owner(tx, &volume);
-    restart_tasks(tx, &volume, |on| {
-        (is_owner && !is_same_copy) || on != &node.id
-    });
-    recovery::start_failed_users(tx, name);
-    tx.put(volume);
-    Ok(())
-}
-
-/// Whether a node's volume is more than a directory for copies.
-fn has_data(node: &Node, name: &str) -> bool {
-    node.has_volume(name)
-        && node
-            .disk_volume(name)
-            .is_none_or(|disk| disk.has_unmarked_data)
+fn switch(tx: &mut Tx<'_>, source: Source) -> Result<(), ControlError> {
+    let (by, id) = (Initiator::User, CopyId::from_random(tx.random()));
+    Switch { by, source }
+        .begin(tx, id)
+        .map_err(ControlError::FailedPrecondition)
 }
 
 /// A volume that tasks can use is not given up: a mistyped name would empty a database.
 fn forget(tx: &mut Tx<'_>, name: &String) -> Result<(), ControlError> {
     volume_lifecycle::abort_stuck(tx, name);
-    let mut volume = find_idle(tx, name)?;
+    let volume = find_idle(tx, name)?;
     let mut tasks = Group::of(tx, [&volume.name]).tasks(tx).into_iter();
     if volume_binding::unavailability(tx, &volume).is_none() && tasks.any(|task| task.is_active()) {
         return Err(ControlError::FailedPrecondition(format!(
             "volume {name} is in use and intact: scale its services to 0 before you give it up"
         )));
     }
-    // A copy that is missing on a running node cannot be kept.
-    volume.current.take_if(|copy| copy.fault.is_some());
-    volume.replace_copy(None, tx.now());
-    (volume.is_forgotten, volume.outcome) = (true, None);
-    volume.clone_order = None;
-    volume_binding::drop_claims(tx, name);
-    restart_tasks(tx, &volume, |_| true);
-    recovery::start_failed_users(tx, name);
-    tx.put(volume);
-    Ok(())
-}
-
-/// Replaces the tasks that were placed with the former copy, on the nodes that `which` selects.
-fn restart_tasks(tx: &mut Tx<'_>, volume: &Volume, which: impl Fn(&NodeId) -> bool) {
-    let mut tasks = Group::of(tx, [&volume.name]).tasks(tx);
-    tasks.retain(|task| task.is_wanted() && task.occupies_node() && task.node.iter().any(&which));
-    let slots = tasks.into_iter();
-    let slots = slots.filter_map(|task| Some((task.service()?.clone(), task.slot()?.clone())));
-    for (service, slot) in BTreeSet::from_iter(slots) {
-        if let Some(service) = tx.service(&service).cloned() {
-            orchestrate::restart_slot(tx, &service, &slot);
-        }
-    }
+    switch(tx, Source::Empty(BTreeSet::from([name.clone()])))
 }
 
 fn remove_old_copies(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {

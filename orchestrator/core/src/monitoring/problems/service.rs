@@ -301,6 +301,10 @@ pub fn of_volume(state: &State, volume: &Volume, now: Timestamp) -> Vec<Problem>
             .error
             .is_some()
             .then(|| new(Kind::BackupFailed).at_once()),
+        (backups.error.is_none() && volume.archive_error().is_some()).then(|| {
+            let detail = "the data that a restore has replaced is only on its node";
+            Problem::new(Kind::BackupFailed, &volume.name, detail).at_once()
+        }),
         is_overdue.then(|| new(Kind::BackupOverdue)),
         backups
             .retention_error

@@ -6,9 +6,10 @@ use orch_project::Names;
 use orch_project::history::Origin;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{CopyId, NodeId};
+use crate::base::ids::{CopyId, NodeId, PlanId};
 use crate::objects::ServiceSpec;
-use crate::objects::backups::ProjectStamp;
+use crate::objects::backups::{ProjectStamp, Stamp};
+use crate::objects::replaced::Archived;
 
 /// What a plan needs to save or to replace a project's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +29,10 @@ pub struct RestoreInput {
     pub is_undo: bool,
     /// Set if they get the copies of this restore point.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub point: Option<RestorePoint>,
+    pub point: Option<Box<RestorePoint>>,
+    /// Those of them that get a snapshot of their replaced copy instead.
+    #[serde(default, skip_serializing_if = "Names::is_empty")]
+    pub archived: Names,
     /// The services that were running when it was accepted.
     pub running: Names,
     /// The jobs and one-shots, which only the next `up` may run.
@@ -37,9 +41,28 @@ pub struct RestoreInput {
     pub rollback: Option<Origin>,
 }
 
+impl RestoreInput {
+    /// Whether it returns to a restore point.
+    pub fn recalls(&self) -> bool {
+        self.is_undo || self.point.is_some()
+    }
+
+    /// The volumes that get snapshots.
+    pub fn fetched(&self) -> &Names {
+        if self.recalls() {
+            &self.archived
+        } else {
+            &self.volumes
+        }
+    }
+}
+
 /// A restore point: what a restore or an undo has replaced. Repeating an unfinished one keeps this.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestorePoint {
+    /// What the snapshots of its copies record. The set is its ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
     /// Whether nothing may start. That holds from the first stop until all copies are in place.
     pub is_holding: bool,
     /// The former copy of each volume, if it had one.
@@ -54,9 +77,15 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    /// That of its first copy. `None` if it has replaced no data.
-    pub fn id(&self) -> Option<&CopyId> {
-        Some(&self.copies.values().flatten().next()?.id)
+    /// It is also that of the checkpoint which its snapshots form.
+    pub fn id(&self) -> Option<&PlanId> {
+        Some(&self.stamp.as_ref()?.project.as_ref()?.set.as_ref()?.id)
+    }
+
+    /// The snapshots of its copies, with their volumes' names.
+    pub fn snapshots(&self) -> impl Iterator<Item = (&String, &Archived)> {
+        let copies = self.copies.iter();
+        copies.filter_map(|(name, copy)| Some((name, copy.as_ref()?.archived.as_ref()?)))
     }
 }
 
@@ -67,6 +96,9 @@ pub struct ReplacedCopy {
     pub id: CopyId,
     /// Its node.
     pub node: NodeId,
+    /// Set once it is uploaded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived: Option<Archived>,
 }
 
 /// The services as a restore has found them. The history has no specs of a failed deployment.

@@ -6,7 +6,7 @@ use orch_project::plan::Plan;
 use orch_project::record::Record;
 use serde::{Deserialize, Serialize};
 
-use crate::base::ids::{CopyId, NetworkId, PlanId, TokenId};
+use crate::base::ids::{NetworkId, PlanId, TokenId};
 use crate::objects::project_data::{DataInput, RestorePoint};
 use crate::objects::token::Rights;
 use crate::objects::{Meta, NetworkSpec, RegistryCredentials, ServiceSpec};
@@ -47,7 +47,7 @@ impl Stack {
 
     /// The one with this ID, whole or as users see it.
     pub fn restore_point(&self, text: &str) -> Option<&RestorePoint> {
-        let has_id = |id: &CopyId| id.as_str() == text || format!("{:.12}", id.as_str()) == text;
+        let has_id = |id: &PlanId| id.as_str() == text || format!("{:.12}", id.as_str()) == text;
         self.restore_points()
             .find(|point| point.id().is_some_and(has_id))
     }
@@ -55,16 +55,30 @@ impl Stack {
     /// Call this when volumes have left the record. A restore point ends with its last volume, and
     /// an external one counts while the table of data has it.
     pub fn forget_restored_volumes(&mut self) {
-        let record = &self.record;
-        let is_left = |point: &mut RestorePoint| {
+        let record = self.record.clone();
+        self.retain_points(|point| {
             point.copies.retain(|name, _| {
                 record.volumes.contains_key(name)
                     || record.data.rows().any(|row| row.has_volume(name))
             });
             !point.copies.is_empty()
-        };
-        self.last_restore.take_if(|last| !is_left(last));
-        self.earlier_points.retain_mut(is_left);
+        });
+    }
+
+    /// Lets `stays` edit each restore point, and ends those for which it returns `false`. An undo
+    /// then goes back to the last one that is left.
+    pub fn retain_points(&mut self, mut stays: impl FnMut(&mut RestorePoint) -> bool) {
+        self.earlier_points.retain_mut(&mut stays);
+        if self.last_restore.take_if(|last| !stays(last)).is_some() {
+            self.end_last_restore();
+        }
+    }
+
+    /// Lets the next undo go one restore further back.
+    pub fn end_last_restore(&mut self) {
+        let points = &mut self.earlier_points;
+        let next = points.iter().rposition(|point| !point.is_undone);
+        self.last_restore = next.map(|index| Box::new(points.remove(index)));
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::{ClusterId, CopyId, PlanId};
 use crate::base::time::Timestamp;
 use crate::objects::repository::Location;
-use crate::objects::writer::{Beginning, Position};
+use crate::objects::writer::{Beginning, Position, Writer};
 
 /// The backups of a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +111,8 @@ pub enum Purpose {
     First,
     /// A user has asked for it.
     Command,
+    /// A restore has replaced its data.
+    Replaced,
 }
 
 impl Purpose {
@@ -120,14 +122,29 @@ impl Purpose {
             Self::Scheduled => "scheduled",
             Self::First => "first",
             Self::Command => "command",
+            Self::Replaced => "replaced",
         }
     }
 
     /// The reverse of [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
-        let mut all = [Self::Scheduled, Self::First, Self::Command].into_iter();
+        let mut all = [Self::Scheduled, Self::First, Self::Command, Self::Replaced].into_iter();
         all.find(|purpose| purpose.as_str() == text)
     }
+}
+
+/// What the snapshots of a backup record about it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    /// Who makes it.
+    pub writer: Writer,
+    /// See [`Position::sequence`].
+    pub sequence: u64,
+    /// Why.
+    pub purpose: Purpose,
+    /// Set if its volumes belong to a project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Box<ProjectStamp>>,
 }
 
 /// What a snapshot records about its volume's project.

@@ -7,6 +7,7 @@ pub mod freeze;
 pub mod lease;
 pub mod operation;
 pub mod ownership;
+pub mod replaced;
 mod report;
 pub mod repository;
 pub mod volume;

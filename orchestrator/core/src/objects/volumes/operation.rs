@@ -6,7 +6,7 @@
 //! backup (stop)   Preparing ─> Prepared ─> Stopping ─> Finishing ─> Uploading
 //! other backups   Preparing
 //! clone           Preparing ─────────────────────────────────────> commit
-//! check           Preparing
+//! check, archive  Preparing
 //! ```
 //!
 //! The worker ends `Preparing`, `Finishing` and `Uploading`, and the leader the other phases. Until
@@ -19,11 +19,12 @@ use serde::{Deserialize, Serialize};
 pub use super::report::{CopyEvent, Fetched, OperationEvent, Phase, Progress, VolumeReport};
 use crate::base::ids::{ClusterId, CopyId, FileId, NodeId, PlanId, TaskId};
 use crate::objects::Meta;
-use crate::objects::backups::{Anchor, BackupSet, ProjectStamp, Purpose};
+use crate::objects::backups::{Anchor, BackupSet, Purpose, Stamp};
 use crate::objects::cloning::{CheckpointName, Cloning};
 use crate::objects::freeze::Freeze;
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
+use crate::objects::replaced::Archive;
 use crate::objects::writer::{Beginning, Writer};
 
 /// An operation in progress.
@@ -35,7 +36,7 @@ pub struct Operation {
     pub meta: Meta,
     /// What it does.
     pub work: Work,
-    /// The names of the volumes that it occupies. A check occupies none.
+    /// The names of the volumes that it occupies. A check or an archive occupies none.
     pub volumes: BTreeSet<String>,
     /// The node with their current copies.
     pub source: Option<NodeId>,
@@ -56,7 +57,7 @@ pub enum OperationKind {
     Backup,
     /// From a repository.
     Restore,
-    /// Of a repository.
+    /// Of a repository, or the upload of replaced data. It occupies no volume.
     Check,
     /// To a new volume on the same node.
     Clone,
@@ -163,13 +164,15 @@ pub enum Work {
         is_automatic: bool,
     },
     /// Saves the volumes.
-    Backup(Backup),
+    Backup(Box<Backup>),
     /// Replaces the volumes by backups.
     Restore(Restore),
     /// Reads a volume's repository.
     Check(Box<Check>),
     /// Copies volumes to new ones. It occupies both.
     Clone(Cloning),
+    /// Uploads a copy that a restore has replaced.
+    Archive(Box<Archive>),
 }
 
 /// The parameters of a check.
@@ -226,20 +229,9 @@ pub struct Backup {
     /// The data that its scheduled checkpoint cannot save, which becomes its volumes' problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,
-}
-
-/// What the snapshots of a backup record about it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
-    /// Who makes it.
-    pub writer: Writer,
-    /// See [`crate::objects::writer::Position::sequence`].
-    pub sequence: u64,
-    /// Why.
-    pub purpose: Purpose,
-    /// Set if its volumes belong to a project.
+    /// For the volumes of a project: the rules for its complete checkpoints.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub project: Option<Box<ProjectStamp>>,
+    pub checkpoint_rules: Option<BTreeMap<String, u32>>,
 }
 
 /// The parameters of a restore.
@@ -291,7 +283,7 @@ impl Operation {
             Work::Move { .. } => OperationKind::Move,
             Work::Backup(_) => OperationKind::Backup,
             Work::Restore(_) => OperationKind::Restore,
-            Work::Check(_) => OperationKind::Check,
+            Work::Check(_) | Work::Archive(_) => OperationKind::Check,
             Work::Clone(_) => OperationKind::Clone,
         }
     }
@@ -300,8 +292,20 @@ impl Operation {
     pub fn backup(&self) -> Option<&Backup> {
         match &self.work {
             Work::Backup(backup) => Some(backup),
-            Work::Move { .. } | Work::Restore(_) | Work::Check(_) | Work::Clone(_) => None,
+            Work::Move { .. }
+            | Work::Restore(_)
+            | Work::Check(_)
+            | Work::Clone(_)
+            | Work::Archive(_) => None,
         }
+    }
+
+    /// Its parameters, if it uploads replaced data.
+    pub fn archive(&self) -> Option<&Archive> {
+        let Work::Archive(archive) = &self.work else {
+            return None;
+        };
+        Some(archive)
     }
 
     /// Why it makes a backup, if it does and that is known.
@@ -329,23 +333,28 @@ impl Operation {
     pub fn goal(&self) -> Option<Goal> {
         match &self.work {
             Work::Check(check) => Some(check.goal),
-            Work::Move { .. } | Work::Backup(_) | Work::Restore(_) | Work::Clone(_) => None,
+            Work::Move { .. }
+            | Work::Backup(_)
+            | Work::Restore(_)
+            | Work::Clone(_)
+            | Work::Archive(_) => None,
         }
     }
 
     /// What it reads from repositories.
     pub fn choices(&self) -> Vec<&SnapshotChoice> {
         match &self.work {
-            Work::Move { .. } | Work::Backup(_) | Work::Clone(_) => Vec::new(),
+            Work::Move { .. } | Work::Backup(_) | Work::Clone(_) | Work::Archive(_) => Vec::new(),
             Work::Restore(restore) => restore.snapshots.values().collect(),
             Work::Check(check) => vec![&check.subject],
         }
     }
 
-    /// The volumes that it occupies, and those whose snapshots it reads.
+    /// The volumes that it occupies, and those whose snapshots it reads or writes.
     pub fn subjects(&self) -> BTreeSet<&String> {
         let read = self.choices().into_iter().map(|choice| &choice.volume);
-        self.volumes.iter().chain(read).collect()
+        let archived = self.archive().map(|archive| &archive.volume);
+        self.volumes.iter().chain(read).chain(archived).collect()
     }
 
     /// The volumes whose files its passes read.
@@ -370,7 +379,11 @@ impl Operation {
     pub fn plan(&self) -> Option<&PlanId> {
         match &self.work {
             Work::Restore(restore) => restore.plan.as_ref(),
-            Work::Move { .. } | Work::Backup(_) | Work::Check(_) | Work::Clone(_) => None,
+            Work::Move { .. }
+            | Work::Backup(_)
+            | Work::Check(_)
+            | Work::Clone(_)
+            | Work::Archive(_) => None,
         }
     }
 
@@ -392,6 +405,7 @@ impl Operation {
             Work::Backup(backup) => vec![&backup.secret],
             Work::Restore(restore) => restore.snapshots.values().map(|of| &of.secret).collect(),
             Work::Check(check) => vec![&check.subject.secret],
+            Work::Archive(archive) => vec![&archive.secret],
         }
     }
 

@@ -100,6 +100,10 @@ pub enum CopyEvent {
     Found,
     /// It is gone. Followed by `Found`, the node has refused to delete it.
     Deleted,
+    /// It is replaced data that a snapshot has too, and an operation needs its room.
+    InTheWay,
+    /// It is replaced data that has expired, but its node has no proof that a snapshot has it.
+    Unsaved,
 }
 
 /// What has happened in a phase.

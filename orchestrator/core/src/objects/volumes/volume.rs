@@ -1,6 +1,7 @@
 //! A tracked volume: the one copy of a named volume that tasks may use, and the other copies.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,10 +16,13 @@ use crate::objects::lineage::{Lineage, MAX_PREDECESSORS, Origin, Timeline};
 pub use crate::objects::operation::OperationKind;
 use crate::objects::operation::QueuedRequest;
 use crate::objects::options::volumes::Policy;
+use crate::objects::replaced::Replaced;
 use crate::objects::{Meta, VolumeCopy};
 
 /// Outcomes that are kept beside the last one, for clients that poll while the queue advances.
 const EARLIER_OUTCOMES: usize = 3;
+/// How long an old copy is kept although its data is also elsewhere.
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_hours(24);
 
 /// The record of a volume with the policy `wait` or `move`. It outlives its services.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +131,9 @@ pub struct OldCopy {
     /// Whether a user has ordered its deletion.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_removed_by_user: bool,
+    /// Set if a restore has replaced it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Box<Replaced>>,
 }
 
 /// What happens to an old copy.
@@ -137,7 +144,7 @@ pub enum Fate {
         /// `None` until the tasks run on the target.
         delete_at: Option<Timestamp>,
     },
-    /// Only a user deletes it.
+    /// Only a user deletes it, unless a snapshot has it. See [`OldCopy::expires_at`].
     Kept,
     /// Its node deletes it, if [`crate::tasks::agent::deletion`] allows that.
     Deleted,
@@ -272,6 +279,18 @@ impl Volume {
         self.unfilled_clone()?.error.as_deref()
     }
 
+    /// The old copy with this ID, unless its deletion was ordered.
+    pub fn kept_copy(&self, id: &CopyId) -> Option<&OldCopy> {
+        let mut old_copies = self.old_copies.iter();
+        old_copies.find(|old| old.id == *id && old.fate != Fate::Deleted)
+    }
+
+    /// Why a copy that a restore has replaced is not uploaded.
+    pub fn archive_error(&self) -> Option<&String> {
+        let mut kept = self.old_copies.iter().filter(|old| old.fate == Fate::Kept);
+        kept.find_map(|old| old.replaced.as_ref()?.error.as_ref())
+    }
+
     /// Stores how an operation has ended.
     pub fn record_outcome(&mut self, outcome: Outcome) {
         if let Some(order) = &mut self.clone_order
@@ -356,7 +375,19 @@ impl OldCopy {
             fate,
             generation: 0,
             is_removed_by_user: false,
+            replaced: None,
         }
+    }
+
+    /// When it is deleted, if it is replaced data that a snapshot has too.
+    pub fn expires_at(&self) -> Option<Timestamp> {
+        let is_saved = self.replaced.as_ref()?.is_saved;
+        (is_saved && self.fate == Fate::Kept).then(|| self.since + GRACE_PERIOD)
+    }
+
+    /// Whether its deletion was ordered for that reason.
+    pub fn has_expired(&self) -> bool {
+        self.fate == Fate::Deleted && self.replaced.is_some() && !self.is_removed_by_user
     }
 
     /// A copy that a node has reported, and that only a user deletes.

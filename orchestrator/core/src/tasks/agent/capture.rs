@@ -38,7 +38,8 @@ pub fn has_room(free: u64, total: u64) -> bool {
 }
 
 /// The free bytes that a disk of this size needs for a clone of `bytes`. With reflinks they are
-/// taken later, by writes to either volume, and a full disk would then harm the source.
-pub fn space_for_clone(bytes: u64, total: u64) -> u64 {
-    bytes.saturating_add(total / 100 * MIN_FREE_PERCENT)
+/// taken later, by writes to either volume, and a full disk would then harm the source. The room
+/// for the node's largest `backup` stays free too.
+pub fn space_for_clone(bytes: u64, total: u64, backup: u64) -> u64 {
+    bytes.saturating_add(backup.max(total / 100 * MIN_FREE_PERCENT))
 }

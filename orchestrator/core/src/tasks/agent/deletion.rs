@@ -10,6 +10,7 @@
 //! | Staged by a move, or captured for a backup | Its source exists, and does not wait for the move's outcome |
 //! | Staged by a restore | The repository has its snapshot |
 //! | The source of a move | The leader has verified the move, its successor exists, and nothing has written to it since |
+//! | Replaced by a restore | The repository has its present content, it was not chosen again since, and another copy is active |
 //! | Any | A user has removed it, it was not chosen again since, and another copy is active |
 
 use serde::{Deserialize, Serialize};
@@ -43,7 +44,8 @@ pub struct Case<'a> {
     pub is_disk_short: bool,
     /// Whether a file has changed since a move left the copy, as by a standalone container.
     pub is_written_since_move: bool,
-    /// Whether the repository has the snapshot that the copy was restored from.
+    /// Whether the repository has the copy's content: in the snapshot that it was restored from, or
+    /// in one that this node has made of it and read back.
     pub has_snapshot: bool,
     /// `None` if no manager has responded.
     pub evidence: Option<&'a Evidence>,
@@ -65,6 +67,7 @@ pub enum Verdict {
 enum Reason {
     Abandoned,
     Moved,
+    Archived,
     RemovedByUser,
 }
 
@@ -92,6 +95,9 @@ impl<'a> Case<'a> {
     pub fn events(&self, verdict: Verdict) -> Vec<CopyEvent> {
         match (verdict, self.listed.map(|old| old.fate)) {
             (Verdict::Delete, Some(_)) => vec![CopyEvent::Deleted],
+            (Verdict::Keep, _) if self.listed.is_some_and(OldCopy::has_expired) => {
+                vec![CopyEvent::Unsaved]
+            }
             (Verdict::Keep, Some(Fate::Deleted)) => vec![CopyEvent::Deleted, CopyEvent::Found],
             (Verdict::Keep, None) => vec![CopyEvent::Found],
             (Verdict::Delete | Verdict::Keep | Verdict::Wait, _) => Vec::new(),
@@ -108,6 +114,7 @@ impl<'a> Case<'a> {
         match self.listed.map(|old| (old.fate, old.is_removed_by_user)) {
             _ if is_needed => None,
             Some((Fate::Deleted, true)) => Some(Reason::RemovedByUser),
+            _ if self.listed.is_some_and(OldCopy::has_expired) => Some(Reason::Archived),
             _ if self.copy.is_staged() => Some(Reason::Abandoned),
             Some((Fate::Deleted, false)) => Some(Reason::Moved),
             Some((Fate::Moved { delete_at: Some(_) }, _)) if self.is_disk_short => {
@@ -136,7 +143,10 @@ pub fn decide(case: &Case<'_>) -> Verdict {
     };
     let mut others = evidence.copies.iter().filter(|other| other.id != copy.id);
     let is_safe = match (reason, &copy.state) {
-        (Reason::RemovedByUser, _) => others.any(|other| other.state == DiskState::Active),
+        (Reason::Archived, _) if !case.has_snapshot => return Verdict::Keep,
+        (Reason::RemovedByUser | Reason::Archived, _) => {
+            others.any(|other| other.state == DiskState::Active)
+        }
         (_, DiskState::Staged { source, .. }) => return decide_staged(case, source, evidence),
         (_, _) if case.is_written_since_move => return Verdict::Keep,
         (_, _) => others.any(|other| is_successor(case, other)),

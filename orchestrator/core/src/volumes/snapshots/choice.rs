@@ -241,13 +241,21 @@ impl Viewpoint<'_> {
         snapshots: impl Iterator<Item = &'a VolumeSnapshot>,
     ) -> Vec<&'a VolumeSnapshot> {
         let mut newest = BTreeMap::new();
-        for snapshot in snapshots.filter(|it| it.is_complete && !self.is_of_namesake(it)) {
+        for snapshot in snapshots.filter(|it| self.is_candidate(it) && !self.is_of_namesake(it)) {
             let known = newest.entry(snapshot.writer()).or_insert(snapshot);
             if self.rank(snapshot) >= self.rank(known) {
                 *known = snapshot;
             }
         }
         newest.into_values().collect()
+    }
+
+    /// Whether it can be the default. Replaced data can once the user has returned to it.
+    fn is_candidate(&self, snapshot: &VolumeSnapshot) -> bool {
+        let is_anchor = self
+            .anchor
+            .is_some_and(|it| snapshot.id.starts_with(&it.snapshot));
+        snapshot.is_complete && (!snapshot.is_replaced() || is_anchor)
     }
 
     /// Whether it is of a volume with this name that a user has removed before this one began. A
@@ -272,7 +280,10 @@ impl Viewpoint<'_> {
 
     /// Only the user knows whether the removal of a namesake was meant.
     fn default<'a>(&self, catalog: &'a Catalog) -> Result<Chosen<'a>, NoChoice> {
-        let complete = catalog.of(self.volume).iter().filter(|it| it.is_complete);
+        let complete = catalog
+            .of(self.volume)
+            .iter()
+            .filter(|it| self.is_candidate(it));
         let (removed, own): (Vec<_>, Vec<_>) = complete.partition(|it| self.is_of_namesake(it));
         let Some(removed) = removed.into_iter().max_by_key(|it| self.rank(it)) else {
             return self.latest(catalog);
@@ -302,15 +313,17 @@ impl Viewpoint<'_> {
             )));
         }
         let Some(snapshot) = self.best(catalog) else {
-            return Err(NoChoice::Missing(match all.last() {
-                None => format!("the repository has no snapshot of volume {name}"),
-                Some(last) => format!(
-                    "the repository has no complete snapshot of volume {name}: to restore {}, \
+            return Err(NoChoice::Missing(
+                match all.iter().rfind(|it| !it.is_replaced()) {
+                    None => format!("the repository has no snapshot of volume {name}"),
+                    Some(last) => format!(
+                        "the repository has no complete snapshot of volume {name}: to restore {}, \
                      which may lack files, use --snapshot {:.8}",
-                    last.describe(),
-                    last.id
-                ),
-            }));
+                        last.describe(),
+                        last.id
+                    ),
+                },
+            ));
         };
         let newest = self.newest_by_writer(all.iter());
         if self.is_in_doubt(snapshot, &newest) {

@@ -21,7 +21,7 @@ mod together;
 pub use catalog::Catalog;
 pub use checkpoints::Checkpoint;
 pub use choice::{Chosen, NoChoice, Relation, Viewpoint};
-pub use retention::{Retention, Rules, kept_in_order, recent_by_command};
+pub use retention::{Retention, Rules, kept_in_order, merge_rules, recent_by_command};
 pub use tags::{
     FLAWED, Listed, RECEIPT, SnapshotTimeline, Upload, VolumeSnapshot, host, volume_tag,
 };

@@ -19,6 +19,19 @@ pub type Rules = BTreeMap<String, u32>;
 const SPARED_COMMANDS: usize = 10;
 const COMMAND_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
+/// Rules that keep all that either of these keeps.
+pub fn merge_rules(mut one: Rules, other: Rules) -> Rules {
+    // Without rules, all snapshots stay.
+    if one.is_empty() || other.is_empty() {
+        return Rules::new();
+    }
+    for (period, count) in other {
+        let kept = one.entry(period).or_default();
+        *kept = count.max(*kept);
+    }
+    one
+}
+
 /// The positions of the recent backups by command. Each snapshot is given, oldest first, as its
 /// time and whether a command has made it.
 pub fn recent_by_command(snapshots: &[(Timestamp, bool)], now: Timestamp) -> BTreeSet<usize> {
@@ -74,6 +87,8 @@ pub struct Retention {
     pub operation: CopyId,
     /// The service's rules.
     pub rules: Rules,
+    /// Those for the complete checkpoints of its project, if they may differ.
+    pub checkpoint_rules: Option<Rules>,
     /// The beginning of the ID of the snapshot that it has made.
     pub latest: String,
     /// The backup's time by the leader's or the node's clock, whichever is earlier.
@@ -86,7 +101,8 @@ impl Retention {
         record.operation.as_ref() != Some(&self.operation) && !record.backups.is_being_read
     }
 
-    /// The snapshots of a volume by this writer that nothing keeps.
+    /// The snapshots of a volume by this writer that nothing keeps. With them go the parts of their
+    /// checkpoints that no other backup would ever delete.
     pub fn expired<'a>(
         &self,
         catalog: &'a Catalog,
@@ -98,6 +114,7 @@ impl Retention {
         }
         let mut own = Vec::from_iter(catalog.of(&record.name));
         own.retain(|snapshot| snapshot.writer() == Some(writer));
+        let replaced = Vec::from_iter(own.extract_if(.., |snapshot| snapshot.is_replaced()));
         own.sort_by_key(|snapshot| snapshot.order());
         // Later backups have their own turn, with a record that knows them.
         let latest = own
@@ -108,10 +125,9 @@ impl Retention {
         // An incomplete snapshot displaces no complete one. It is not deleted early either,
         // because it may only have lost its receipt.
         let mut kept = &kept(&self.rules, &complete) | &kept(&self.rules, &own);
-        kept.extend(self::kept(
-            &self.rules,
-            &in_complete_checkpoints(catalog, &complete),
-        ));
+        let checkpoints = Checkpoints::of(catalog, writer, &own);
+        let rules = self.checkpoint_rules.as_ref().unwrap_or(&self.rules);
+        kept.extend(checkpoints.kept(rules, &complete));
         let purposes = complete
             .iter()
             .map(|snapshot| (snapshot.time, snapshot.purpose == Some(Purpose::Command)));
@@ -121,6 +137,11 @@ impl Retention {
                 .into_iter()
                 .map(|position| complete[position].id.as_str()),
         );
+        own.extend(
+            replaced
+                .into_iter()
+                .filter(|it| self.has_ended(catalog, it)),
+        );
         own.retain(|snapshot| {
             !kept.contains(snapshot.id.as_str())
                 && !snapshot.is_named()
@@ -129,31 +150,85 @@ impl Retention {
                     .pinned()
                     .any(|id| snapshot.id.starts_with(id))
         });
+        own.extend(checkpoints.orphans_beside(&own));
         own
+    }
+
+    /// Whether no snapshot of this one's restore point is spared any more.
+    fn has_ended(&self, catalog: &Catalog, snapshot: &VolumeSnapshot) -> bool {
+        let is_part = |other: &&VolumeSnapshot| {
+            other.id == snapshot.id || (other.set().is_some() && other.set() == snapshot.set())
+        };
+        let mut parts = catalog.snapshots().filter(is_part);
+        !self.rules.is_empty() && parts.all(|it| it.spared_until <= Some(self.now))
     }
 }
 
-/// Those of one volume's snapshots whose checkpoints are complete. Each volume keeps the same ones,
-/// so no checkpoint that lacks a volume displaces a part of them.
-fn in_complete_checkpoints<'a>(
-    catalog: &Catalog,
-    snapshots: &[&'a VolumeSnapshot],
-) -> Vec<&'a VolumeSnapshot> {
-    let projects = snapshots.iter().filter_map(|own| own.project.as_ref());
-    let mut complete = BTreeSet::new();
-    for stack in BTreeSet::from_iter(projects.map(|project| &project.stack)) {
-        let all = Checkpoint::all([catalog], stack, &BTreeSet::new());
-        complete.extend(
-            all.into_iter()
-                .filter(Checkpoint::is_complete)
-                .map(|it| it.id),
-        );
+/// The complete checkpoints that one writer has made of the projects of a volume, the oldest first.
+/// Each of their volumes comes to the same verdict about them.
+struct Checkpoints<'a> {
+    all: Vec<Checkpoint<'a>>,
+}
+
+impl<'a> Checkpoints<'a> {
+    fn of(catalog: &'a Catalog, writer: &ClusterId, own: &[&VolumeSnapshot]) -> Self {
+        let stacks = own
+            .iter()
+            .filter_map(|it| Some(&it.project.as_ref()?.stack));
+        let mut all = Vec::new();
+        for stack in BTreeSet::from_iter(stacks) {
+            all.extend(Checkpoint::all([catalog], stack, &BTreeSet::new()));
+        }
+        all.retain(|it| {
+            let first = it.first();
+            it.is_complete()
+                && first.set().is_some()
+                && !first.is_replaced()
+                && first.writer() == Some(writer)
+        });
+        all.sort_by_key(|it| it.first().order());
+        Self { all }
     }
-    let is_in_one = |own: &&VolumeSnapshot| {
-        own.set()
-            .is_some_and(|set| complete.contains(set.id.as_str()))
-    };
-    snapshots.iter().copied().filter(is_in_one).collect()
+
+    /// Those of one volume's snapshots whose checkpoints stay: by the rules, or because they have
+    /// the last snapshot of a timeline.
+    fn kept(&self, rules: &Rules, snapshots: &[&'a VolumeSnapshot]) -> Vec<&'a str> {
+        let times = Vec::from_iter(self.all.iter().map(|it| it.first().time));
+        let mut last_by_timeline = BTreeMap::new();
+        for (position, checkpoint) in self.all.iter().enumerate() {
+            for snapshot in &checkpoint.snapshots {
+                let timeline = snapshot.timeline.as_ref().map(|timeline| &timeline.id);
+                last_by_timeline.insert((&snapshot.volume, timeline), position);
+            }
+        }
+        let positions = kept_in_order(rules, &times)
+            .into_iter()
+            .chain(last_by_timeline.into_values());
+        let ids = BTreeSet::from_iter(positions.map(|position| self.all[position].id));
+        let is_kept =
+            |it: &&&VolumeSnapshot| it.set().is_some_and(|set| ids.contains(set.id.as_str()));
+        snapshots
+            .iter()
+            .filter(is_kept)
+            .map(|it| it.id.as_str())
+            .collect()
+    }
+
+    /// The snapshots in the checkpoints of `doomed` whose volumes the newest checkpoint lacks, as
+    /// after `down` has ended an anonymous one.
+    fn orphans_beside(&self, doomed: &[&VolumeSnapshot]) -> Vec<&'a VolumeSnapshot> {
+        let Some(newest) = self.all.last().map(Checkpoint::volumes) else {
+            return Vec::new();
+        };
+        let is_orphan = |snapshot: &&VolumeSnapshot| !newest.contains_key(&snapshot.volume);
+        let sets = BTreeSet::from_iter(doomed.iter().filter_map(|it| Some(it.set()?.id.as_str())));
+        let ended = self.all.iter().filter(|it| sets.contains(it.id));
+        ended
+            .flat_map(|it| &it.snapshots)
+            .copied()
+            .filter(is_orphan)
+            .collect()
+    }
 }
 
 /// What the rules keep of snapshots that are oldest first, and the last one of each timeline.

@@ -19,9 +19,12 @@ use serde::{Deserialize, Serialize};
 use crate::base::ids::{ClusterId, CopyId, PlanId};
 use crate::base::planted::{self, Fault};
 use crate::base::time::Timestamp;
-use crate::objects::backups::{BackupSet, DeploymentStamp, FoundSnapshot, ProjectStamp, Purpose};
+use crate::objects::backups::{
+    BackupSet, DeploymentStamp, FoundSnapshot, ProjectStamp, Purpose, Stamp,
+};
 use crate::objects::lineage::{Origin, Timeline};
-use crate::objects::operation::Stamp;
+use crate::objects::replaced::Archive;
+
 use crate::objects::writer::Position;
 
 /// The tag of receipts.
@@ -30,6 +33,11 @@ pub const RECEIPT: &str = "receipt";
 pub const FLAWED: &str = "flawed";
 const HOST_PREFIX: &str = "orchd-";
 const VOLUME: &str = "volume";
+/// It takes the place of [`VOLUME`] for data that a restore has replaced, so that plain restic does
+/// not take that for the volume's latest snapshot.
+const REPLACED: &str = "replaced";
+/// Until when retention spares such a snapshot, in nanoseconds since the epoch.
+const SPARED_UNTIL: &str = "spared-until";
 const BACKUP: &str = "backup";
 const TIMELINE: &str = "timeline";
 /// In nanoseconds since the epoch.
@@ -205,6 +213,18 @@ impl Upload {
         tags
     }
 
+    /// The same for a copy that a restore has replaced.
+    pub fn tags_of_replaced(&self, archive: &Archive, timeline: Option<&Timeline>) -> Vec<String> {
+        let mut tags = self.tags(&archive.volume, timeline);
+        tags.retain(|tag| *tag != volume_tag(&archive.volume));
+        tags.push(format!("{REPLACED}={}", archive.volume));
+        tags.push(format!(
+            "{SPARED_UNTIL}={}",
+            archive.spared_until.as_nanos()
+        ));
+        tags
+    }
+
     /// The tags of the receipt, from the bytes of each volume.
     pub fn receipt_tags(&self, sizes: &BTreeMap<String, u64>) -> Vec<String> {
         let mut tags = vec![RECEIPT.to_owned(), format!("{BACKUP}={}", self.id)];
@@ -257,6 +277,8 @@ pub struct VolumeSnapshot {
     pub companions: BTreeSet<String>,
     /// `None` if it records no project.
     pub project: Option<ProjectStamp>,
+    /// Set if it has data that a restore has replaced.
+    pub spared_until: Option<Timestamp>,
 }
 
 impl VolumeSnapshot {
@@ -266,7 +288,11 @@ impl VolumeSnapshot {
         let receipts = receipts.filter_map(|receipt| Some((receipt.confirms()?, receipt)));
         let receipts = BTreeMap::from_iter(receipts);
         let parse = |snapshot: &Listed| {
-            let (volume, backup) = (snapshot.value(VOLUME)?, snapshot.value(BACKUP));
+            let volume = snapshot.value(VOLUME).or(snapshot.value(REPLACED))?;
+            let backup = snapshot.value(BACKUP);
+            let spared_until = snapshot
+                .value(SPARED_UNTIL)
+                .and_then(|text| text.parse().ok());
             let receipt = backup.and_then(|id| receipts.get(id));
             let size = receipt.and_then(|receipt| receipt.value(&format!("{SIZE}.{volume}")));
             let cluster = snapshot
@@ -294,6 +320,7 @@ impl VolumeSnapshot {
                 purpose: snapshot.value(PURPOSE).and_then(Purpose::parse),
                 companions: companions.map(str::to_owned).collect(),
                 project: snapshot.project(),
+                spared_until: spared_until.map(Timestamp::from_nanos),
             })
         };
         let mut all = Vec::from_iter(listed.iter().filter_map(parse));
@@ -304,6 +331,11 @@ impl VolumeSnapshot {
     /// Whether it belongs to a named backup of a project, which only a user deletes.
     pub fn is_named(&self) -> bool {
         self.set().is_some_and(|set| set.name.is_some())
+    }
+
+    /// Whether it has data that a restore has replaced, and is no backup of what tasks use.
+    pub fn is_replaced(&self) -> bool {
+        self.spared_until.is_some()
     }
 
     /// What it records about its checkpoint.

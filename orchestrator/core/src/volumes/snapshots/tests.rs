@@ -6,9 +6,9 @@ use super::*;
 use crate::base::ids::{ClusterId, CopyId, PlanId};
 use crate::base::time::Timestamp;
 use crate::objects::Volume;
+use crate::objects::backups::Stamp;
 use crate::objects::backups::{BackupSet, ProjectStamp, Purpose};
 use crate::objects::lineage::{Origin, Timeline};
-use crate::objects::operation::Stamp;
 use crate::objects::writer::{Fork, Writer};
 
 const OWN: u128 = 1;
@@ -97,6 +97,7 @@ impl Repository {
             .filter(|own| own.is_complete && own.writer() == Some(&ClusterId::from_random(OWN)));
         let latest = latest.max_by_key(VolumeSnapshot::order).unwrap();
         let retention = Retention {
+            checkpoint_rules: None,
             operation: CopyId::from_random(0),
             rules: Rules::from([(period.to_owned(), count)]),
             latest: latest.id,

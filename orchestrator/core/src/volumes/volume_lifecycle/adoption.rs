@@ -2,22 +2,26 @@
 
 use std::collections::BTreeMap;
 
+use super::record::change;
 use super::recovery::{Source, Survivor, best_sources};
-use super::{change, eligibility, moves, operations};
-use crate::base::ids::CopyId;
-use crate::base::time::Timestamp;
+use super::replacement::Initiator;
+use super::switch::{self, Switch};
+use super::{eligibility, moves, operations};
+use crate::base::ids::{CopyId, NodeId};
+
 use crate::objects::lease::{Lease, Loss};
-use crate::objects::lineage::Origin;
+
 use crate::objects::node::Availability;
 use crate::objects::options::volumes::Policy;
-use crate::objects::volume::{CopyStatus, CurrentCopy};
-use crate::objects::{Node, Volume};
+
+use crate::objects::Node;
 use crate::store::{State, Tx};
 use crate::tasks::schedule::may_run_on;
-use crate::volumes::volume_binding::{self, Group, possible_writer};
+use crate::volumes::volume_binding::{Group, possible_writer};
 
 /// A copy of each volume of a group, all on one node.
 pub(super) struct Adoption {
+    node: NodeId,
     hostname: String,
     copies: BTreeMap<String, Survivor>,
 }
@@ -54,6 +58,7 @@ impl Adoption {
             && operations::other_user(tx, &node.id, &copies.keys().cloned().collect()).is_none()
             && (moves::choose(tx, group, |id| *id == node.id).is_ok() || moves_on(tx, group, node));
         is_usable.then(|| Self {
+            node: node.id.clone(),
             hostname: node.name().to_owned(),
             copies,
         })
@@ -71,12 +76,32 @@ impl Adoption {
                 "it takes the copy on {host} when the lease has run out"
             ));
         }
-        let (timeline, now) = (CopyId::from_random(tx.random()), tx.now());
+        let (before, now) = (State::clone(tx), tx.now());
+        let copies = self
+            .copies
+            .iter()
+            .map(|(name, copy)| (name.clone(), Some(copy.id.clone())));
+        let source = switch::Source::Kept {
+            copies: copies.collect(),
+            on: self.node,
+        };
+        let (switch, id) = (
+            Switch {
+                by: Initiator::Lease,
+                source,
+            },
+            CopyId::from_random(tx.random()),
+        );
+        tx.attempt(|tx| switch.begin(tx, id))?;
         for (name, copy) in &self.copies {
-            change(tx, name, |_, volume| adopt(volume, copy, &timeline, now));
-            if let Some(volume) = tx.volume(name).cloned() {
-                volume_binding::follow_owner(tx, &volume);
-            }
+            let from = copy.as_of.unwrap_or_default();
+            let loss = before
+                .volume(name)
+                .and_then(|it| eligibility::loss_since(it, from, now));
+            let adopted_on = Some(self.hostname.clone());
+            change(tx, name, |_, volume| {
+                volume.loss = loss.map(|loss| Loss { adopted_on, ..loss })
+            });
         }
         Ok(())
     }
@@ -95,20 +120,4 @@ fn moves_on(state: &State, group: &Group, node: &Node) -> bool {
     must_leave
         && node.unfit.is_none()
         && group.volumes().all(|volume| volume.policy == Policy::Move)
-}
-
-fn adopt(volume: &mut Volume, copy: &Survivor, timeline: &CopyId, now: Timestamp) {
-    let loss = eligibility::loss_since(volume, copy.as_of.unwrap_or_default(), now);
-    let next = CurrentCopy::new(copy.id.clone(), copy.place.clone(), CopyStatus::Recalled);
-    let mut next = next.beginning(timeline.clone(), Origin::Existing, now);
-    let listed = volume.old_copies.iter().find(|old| old.id == copy.id);
-    if let Some((lineage, old)) = next.lineage.as_mut().zip(listed) {
-        lineage.generation = old.generation + 1;
-    }
-    volume.old_copies.retain(|old| old.id != copy.id);
-    volume.replace_copy(Some(next), now);
-    volume.loss = loss.map(|loss| Loss {
-        adopted_on: Some(copy.place.hostname.clone()),
-        ..loss
-    });
 }

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::adoption::Adoption;
-use super::{backups, busy, eligibility, leases, moves, operations};
+use super::record::busy;
+use super::replacement::Initiator;
+use super::switch::{Source, Switch};
+use super::{backups, eligibility, leases, moves, operations};
 use crate::base::alarm::Alarm;
 use crate::base::ids::CopyId;
 use crate::objects::lease::Failures;
-use crate::objects::operation::{Restore, RestoreRequest, Work};
+use crate::objects::operation::RestoreRequest;
 use crate::store::Tx;
 use crate::volumes::volume_binding::Group;
 
@@ -95,15 +98,14 @@ fn begin(tx: &mut Tx<'_>, group: &Group, failures: Option<&Failures>) -> Result<
         failures.is_none_or(|failures| !failures.targets.contains(node))
     });
     let target = untried.or_else(|_| moves::choose(tx, group, |_| true))?;
-    let names = snapshots.keys().cloned().collect();
-    operations::other_user(tx, &target, &names).map_or(Ok(()), Err)?;
-    let source = group.volumes().find_map(|volume| volume.owner());
-    let work = Work::Restore(Restore {
-        snapshots,
-        is_automatic: true,
-        plan: None,
-    });
+    let source = Source::Snapshots {
+        choices: snapshots,
+        to: target,
+    };
     let id = CopyId::from_random(tx.random());
-    operations::begin(tx, id, work, names, (source, &target));
-    Ok(())
+    Switch {
+        by: Initiator::Lease,
+        source,
+    }
+    .begin(tx, id)
 }

@@ -1,23 +1,25 @@
-//! Begins backups and restores.
+//! Begins backups, and says where the snapshots of a volume are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::new_secrets::check_backup_target;
+use super::record::{find, unreadable};
 use super::repositories::{self, is_being_created};
-use super::{busy, find, history, moves, operations, tracking, unreadable};
-use crate::base::ids::{CopyId, FileId, NodeId, TaskId};
+use super::{history, operations};
+use crate::base::ids::{CopyId, FileId, TaskId};
 use crate::base::planted::{self, Fault};
 use crate::base::refusal::ControlError;
-use crate::base::scope::{Scope, Unit};
+use crate::volumes::snapshots::{Rules, merge_rules};
+
 use crate::objects::backups::{ProjectStamp, Purpose};
 use crate::objects::mount::Mount;
-use crate::objects::operation::{Backup, Restore, RestoreRequest, SnapshotChoice, Work};
+use crate::objects::operation::{Backup, RestoreRequest, SnapshotChoice, Work};
 use crate::objects::options::volumes::{BackupMethod, Consistency, REPOSITORY};
 use crate::objects::timetable::Timetable;
 use crate::objects::{FileKind, Repository, Service, Stack, Volume};
 use crate::store::{State, Tx};
-use crate::volumes::volume_binding::{Group, unattended_owner, unavailability};
+use crate::volumes::volume_binding::Group;
 
 /// The secret with this name, if it describes a repository.
 pub(crate) fn find_repository(state: &State, name: &str) -> Result<FileId, String> {
@@ -143,6 +145,7 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
     }
     let secret = find_repository(tx, &method.repository)?;
     let project = project.or_else(|| Some(tx.project_stamp(&project_of(tx, volume)?.name)));
+    let checkpoint_rules = project.as_ref().map(|it| checkpoint_rules(tx, &it.stack));
     let stamp = history::stamp(tx, purpose, project).ok_or("there is no cluster")?;
     let hooks = match method.consistency {
         Consistency::Hook => hooks(tx, names)?,
@@ -157,11 +160,23 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
         method,
         freeze: None,
         missing: None,
+        checkpoint_rules,
     };
     let owner = volume.owner().ok_or("it has no node")?;
-    let work = Work::Backup(backup);
+    let work = Work::Backup(Box::new(backup));
     operations::begin(tx, id, work, names.clone(), (Some(owner), owner));
     Ok(())
+}
+
+/// What any service of a project keeps. All its volumes apply that, and so keep the same checkpoints.
+fn checkpoint_rules(state: &State, stack: &str) -> Rules {
+    let services = state.stack_services(stack);
+    let with_data = services.filter(|it| state.volumes_of(&it.id).next().is_some());
+    let options = with_data.map(|service| &service.spec.options().volumes);
+    let rules = options
+        .filter(|it| it.has_backups())
+        .map(|it| it.method.keep.clone());
+    rules.reduce(merge_rules).unwrap_or_default()
 }
 
 /// For each service with a hook, one task that mounts one of the volumes.
@@ -217,153 +232,6 @@ pub(super) fn back_up(
     refusal
         .map_or_else(|| begin_backup(tx, id, order), Err)
         .map_err(|why| ControlError::FailedPrecondition(format!("cannot back up {name}: {why}")))
-}
-
-/// The snapshots that a request names, by the volume to restore.
-fn named_choices(
-    state: &State,
-    request: &RestoreRequest,
-) -> Result<BTreeMap<String, SnapshotChoice>, String> {
-    let lead = choice(state, request)?;
-    let repository = state
-        .file(&lead.secret)
-        .map(|secret| secret.spec.name.clone());
-    let mut choices = BTreeMap::new();
-    for (name, snapshot) in &request.companions {
-        let request = RestoreRequest {
-            name: name.clone(),
-            repository: repository.clone(),
-            snapshot: Some(snapshot.clone()),
-            ..RestoreRequest::default()
-        };
-        choices.insert(name.clone(), choice(state, &request)?);
-    }
-    choices.insert(request.target().clone(), lead);
-    Ok(choices)
-}
-
-/// Gives a volume a record, with the services that mount it: they decide about its node.
-pub(super) fn track_for_restore(tx: &mut Tx<'_>, name: &String) {
-    if tx.volume(name).is_none() {
-        tracking::ensure_record(tx, name);
-        let units = tx.tasks_mounting(name).map(|task| Unit::of(task));
-        let scope = Scope::Only(units.collect());
-        for service in Vec::from_iter(scope.services(tx).cloned()) {
-            tracking::add_user(tx, &service);
-        }
-    }
-    operations::abort_stuck(tx, name);
-}
-
-/// The node on which a restore of these volumes must stop the tasks.
-pub(super) fn restore_source<'a>(
-    state: &State,
-    names: impl Iterator<Item = &'a String>,
-) -> Result<Option<NodeId>, String> {
-    let volumes = Vec::from_iter(names.filter_map(|name| state.volume(name)));
-    if let Some(reason) = volumes.iter().find_map(|own| unattended_owner(state, own)) {
-        return Err(format!("its tasks may still write: {reason}"));
-    }
-    let owners = BTreeSet::from_iter(volumes.iter().filter_map(|volume| volume.owner()));
-    let nodes = owners.iter().filter_map(|id| state.node(id));
-    match Vec::from_iter(nodes.filter(|node| node.may_serve()))[..] {
-        [] => Ok(owners.first().copied().cloned()),
-        [node] => Ok(Some(node.id.clone())),
-        [one, other, ..] => Err(format!(
-            "the volumes of its backup are now on {} and {}: move them to one node first, or \
-             restore them one by one",
-            one.name(),
-            other.name()
-        )),
-    }
-}
-
-/// Restores the volumes that a request names. If they change their node, the others of their group
-/// there are restored with them.
-pub(super) fn restore(
-    tx: &mut Tx<'_>,
-    id: CopyId,
-    request: &RestoreRequest,
-) -> Result<(), ControlError> {
-    let name = request.target();
-    let refuse = |why: String| {
-        ControlError::FailedPrecondition(format!("cannot restore {}: {why}", request.name))
-    };
-    let mut snapshots = named_choices(tx, request).map_err(refuse)?;
-    let named = BTreeSet::from_iter(snapshots.keys().cloned());
-    named.iter().for_each(|name| track_for_restore(tx, name));
-    let (volume, group) = (find(tx, name)?, Group::of(tx, &named));
-    if let Some(reason) = group.volumes().find_map(|volume| busy(tx, volume)) {
-        return Err(refuse(reason));
-    }
-    let source = restore_source(tx, named.iter()).map_err(refuse)?;
-    let source = source.as_ref();
-    let target = restore_target(tx, &volume, &group, request.node.as_ref()).map_err(refuse)?;
-    let is_left = |other: &&Arc<Volume>| {
-        // A group that is split already needs a restore or a move for each part. Only a user's
-        // choice of a node must not lead away from the intact ones.
-        let is_apart = other.owner() != source
-            && (request.node.is_none() || unavailability(tx, other).is_some());
-        !named.contains(&other.name)
-            && other.owner().is_some_and(|node| *node != target)
-            && !is_apart
-    };
-    for other in group.volumes().filter(is_left) {
-        let repository_of = |volume| repositories::default_repository(tx, volume);
-        let shares_repository = repository_of(other) == repository_of(&volume);
-        let request = RestoreRequest {
-            name: other.name.clone(),
-            repository: request.repository.clone().filter(|_| shares_repository),
-            ..RestoreRequest::default()
-        };
-        let own = choice(tx, &request)
-            .ok()
-            .filter(|_| other.owner() == source);
-        let mut own = own.ok_or_else(|| {
-            refuse(format!(
-                "volume {0} must be on the same node, and cannot be restored with it: move it, or \
-                 give up its data with \"orchctl volume forget {0}\"",
-                other.name
-            ))
-        })?;
-        own.is_companion = true;
-        snapshots.insert(other.name.clone(), own);
-    }
-    let names = snapshots.keys().cloned().collect();
-    if let Some(reason) = operations::other_user(tx, &target, &names) {
-        return Err(refuse(reason));
-    }
-    let work = Work::Restore(Restore {
-        snapshots,
-        is_automatic: false,
-        plan: None,
-    });
-    operations::begin(tx, id, work, names, (source, &target));
-    Ok(())
-}
-
-/// The node `to`, or else the one with the rest of the group, the volume's own, or the best one.
-pub(super) fn restore_target(
-    tx: &Tx<'_>,
-    volume: &Volume,
-    group: &Group,
-    to: Option<&NodeId>,
-) -> Result<NodeId, String> {
-    let is_allowed = |id: &NodeId| to.is_none_or(|to| to == id);
-    let intact = group
-        .volumes()
-        .filter(|member| unavailability(tx, member).is_none());
-    let mut homes = intact
-        .filter_map(|member| member.owner())
-        .chain(volume.owner());
-    let is_up = |id: &NodeId| tx.node(id).is_some_and(|node| node.provides_volumes());
-    match homes.find(|id| is_up(id) && is_allowed(id)) {
-        Some(home) => Ok(home.clone()),
-        // The nodes of a rehearsal lack the names and labels that constraints ask for.
-        None if tx.is_rehearsal() => moves::choose(tx, group, is_allowed)
-            .or_else(|_| moves::choose(tx, &Group::default(), is_allowed)),
-        None => moves::choose(tx, group, is_allowed),
-    }
 }
 
 pub(super) fn choice(state: &State, request: &RestoreRequest) -> Result<SnapshotChoice, String> {

@@ -2,25 +2,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use orch_common::labels::endpoint::PRIMARY;
 use orch_project::Names;
 
 use super::backups::{self, Order};
+use super::coverage;
+use super::record::unreadable;
 use super::repositories::{default_repository, is_being_created, is_known};
-use super::{coverage, unreadable};
+use crate::base::alarm::Alarm;
 use crate::base::ids::{CopyId, PlanId};
+use crate::base::time::Timestamp;
 use crate::objects::backups::{BackupSet, ProjectStamp, Purpose};
 use crate::objects::freeze::Freeze;
 use crate::objects::operation::Work;
 use crate::objects::options::volumes::{BACKUP, BackupMethod, Consistency};
 use crate::objects::{Operation, Stack, Volume};
 use crate::store::{State, Tx};
+use crate::volumes::snapshots::merge_rules;
 use crate::volumes::volume_binding::Group;
 
 /// The backups of a shared freeze do not queue on their nodes, where two checkpoints could wait for
 /// each other. So the leader lets a node work on at most this many checkpoints.
 const MAX_PER_NODE: usize = 2;
+/// The others do not wait for a backup whose copy has made no progress for this long.
+const MAX_SILENCE: Duration = Duration::from_mins(15);
 
 /// Begins a backup for each group of these volumes. Returns each volume's operation, or why it has
 /// none. One that is not listed waits for the creation of its repository.
@@ -101,15 +108,7 @@ fn take_along(
             && together.insert(other.name.clone())
         {
             method.max_pause = method.max_pause.min(own.max_pause);
-            // Without rules, all snapshots stay.
-            if own.keep.is_empty() || method.keep.is_empty() {
-                method.keep.clear();
-                continue;
-            }
-            for (period, count) in own.keep {
-                let kept = method.keep.entry(period).or_default();
-                *kept = count.max(*kept);
-            }
+            method.keep = merge_rules(std::mem::take(&mut method.keep), own.keep);
         }
     }
 }
@@ -242,7 +241,7 @@ pub(super) fn report(tx: &mut Tx<'_>, operation: &Operation, step: Freeze) {
 }
 
 /// Takes the next step of an operation's freeze once all its backups have reached the last one.
-/// Call it also when the operation has ended. Nobody waits for a node that cannot report.
+/// Call it also when the operation has ended. Nobody waits for a node that cannot report, or hangs.
 pub(super) fn coordinate(tx: &mut Tx<'_>, operation: &Operation) {
     let Some(set) = operation.checkpoint() else {
         return;
@@ -251,6 +250,7 @@ pub(super) fn coordinate(tx: &mut Tx<'_>, operation: &Operation) {
     let is_up = |it: &&Arc<Operation>| {
         tx.node(&it.worker)
             .is_some_and(|node| node.may_serve() && node.unfit.is_none())
+            && !is_stalled(it, tx.now(), &mut Alarm::default())
     };
     let steps = members.iter().filter(is_up).filter_map(|it| it.freeze());
     let (reached, next) = match steps.min() {
@@ -265,6 +265,18 @@ pub(super) fn coordinate(tx: &mut Tx<'_>, operation: &Operation) {
             Some(step) if step < reached => enter(tx, member, Freeze::Released),
             Some(_) | None => {}
         }
+    }
+}
+
+fn is_stalled(operation: &Operation, now: Timestamp, alarm: &mut Alarm) -> bool {
+    operation.freeze() == Some(Freeze::Copying)
+        && alarm.has_elapsed(operation.meta.updated_at, MAX_SILENCE, now)
+}
+
+/// Has a volume looked at again when its backup would count as hanging.
+pub(super) fn watch(tx: &Tx<'_>, name: &str, alarm: &mut Alarm) {
+    for operation in tx.operations_of(name) {
+        is_stalled(operation, tx.now(), alarm);
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{change, first_backup, operations, repositories, verification};
+use super::record::change;
+use super::{first_backup, operations, repositories, verification};
 use crate::base::ids::{CopyId, NodeId};
 use crate::objects::Operation;
 use crate::objects::backups::Verified;

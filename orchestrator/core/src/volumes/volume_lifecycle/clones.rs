@@ -9,11 +9,14 @@ use std::sync::Arc;
 use orch_project::branch::DataSource;
 
 use super::operations::{self, CANCELED};
-use super::{Need, backups, change, clone_placement, find, tracking};
+use super::record::{Need, change, find};
+use super::replacement::Initiator;
+use super::switch::{Source, Switch};
+use super::{backups, clone_placement, tracking};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::refusal::ControlError;
 use crate::objects::cloning::{CheckpointName, CloneOrder, Cloning};
-use crate::objects::operation::{OperationKind, Restore, RestoreRequest, Work};
+use crate::objects::operation::{OperationKind, RestoreRequest};
 use crate::objects::options::volumes::{CONSISTENCY, Consistency};
 use crate::objects::volume::{CopyStatus, Outcome};
 use crate::objects::{Labels, Volume};
@@ -154,12 +157,19 @@ pub(super) fn advance(tx: &mut Tx<'_>, name: &str) -> Option<Need> {
     let sources = targets
         .keys()
         .map(|source| check_source(tx, source, order.is_from_backup));
-    let begun = match Result::<Vec<_>, _>::from_iter(sources) {
+    let source = match Result::<Vec<_>, _>::from_iter(sources) {
         Err(error) => Err(error),
-        Ok(_) if order.is_from_backup => begin_restore(tx, &order, &targets),
+        Ok(_) if order.is_from_backup => snapshots(tx, &order, &targets),
         Ok(sources) if sources.iter().any(is_busy) => return Some(Need::CloneSource),
-        Ok(sources) => begin_clone(tx, order.id, &sources, &targets),
+        Ok(sources) => live_data(tx, &sources, &targets),
     };
+    let begun = source.and_then(|source| {
+        Switch {
+            by: Initiator::User,
+            source,
+        }
+        .begin(tx, order.id)
+    });
     if let Err(error) = begun {
         targets.values().for_each(|name| fail(tx, name, &error));
     }
@@ -174,33 +184,28 @@ fn is_busy(source: &Volume) -> bool {
         || !source.queue.is_empty()
 }
 
-fn begin_clone(
-    tx: &mut Tx<'_>,
-    id: CopyId,
+fn live_data(
+    state: &State,
     sources: &[Volume],
     targets: &BTreeMap<String, String>,
-) -> Result<(), String> {
-    let owners = BTreeSet::from_iter(sources.iter().filter_map(Volume::owner));
-    let [owner] = Vec::from_iter(owners)[..] else {
+) -> Result<Source, String> {
+    if BTreeSet::from_iter(sources.iter().filter_map(Volume::owner)).len() != 1 {
         return Err("the volumes of its group are on several nodes".to_owned());
-    };
+    }
     let pauses = sources
         .iter()
-        .map(|source| backups::method(tx, source).max_pause);
-    let work = Work::Clone(Cloning {
+        .map(|source| backups::method(state, source).max_pause);
+    Ok(Source::Others(Cloning {
         targets: targets.clone(),
         max_pause: pauses.min().unwrap_or_default(),
-    });
-    let names = targets.keys().chain(targets.values()).cloned().collect();
-    operations::begin(tx, id, work, names, (Some(owner), owner));
-    Ok(())
+    }))
 }
 
-fn begin_restore(
-    tx: &mut Tx<'_>,
+fn snapshots(
+    tx: &Tx<'_>,
     order: &CloneOrder,
     targets: &BTreeMap<String, String>,
-) -> Result<(), String> {
+) -> Result<Source, String> {
     let mut snapshots = BTreeMap::new();
     for (source, name) in targets {
         let request = RestoreRequest {
@@ -219,19 +224,10 @@ fn begin_restore(
     let home = sources.volumes().find_map(|source| source.owner());
     let node =
         clone_placement::choose(tx, &group, &sources, home).ok_or("no node can run its tasks")?;
-    let work = Work::Restore(Restore {
-        snapshots,
-        is_automatic: false,
-        plan: None,
-    });
-    operations::begin(
-        tx,
-        order.id.clone(),
-        work,
-        targets.values().cloned().collect(),
-        (None, &node),
-    );
-    Ok(())
+    Ok(Source::Snapshots {
+        choices: snapshots,
+        to: node,
+    })
 }
 
 /// Fails a volume's order if its operation has not begun.
@@ -308,16 +304,15 @@ pub(super) fn place(tx: &mut Tx<'_>, name: &String) {
         }
     }
     for (owner, names) in by_node {
-        if let Some(target) = target.as_ref().filter(|target| *target != owner) {
-            let id = CopyId::from_random(tx.random());
-            operations::begin(
-                tx,
-                id,
-                Work::Move {
-                    is_automatic: false,
-                },
-                names,
-                (Some(owner), target),
+        if let Some(to) = target.clone().filter(|target| target != owner) {
+            let (source, id) = (Source::Own { names, to }, CopyId::from_random(tx.random()));
+            // If they cannot move, their tasks start where they are.
+            drop(
+                Switch {
+                    by: Initiator::User,
+                    source,
+                }
+                .begin(tx, id),
             );
         }
     }

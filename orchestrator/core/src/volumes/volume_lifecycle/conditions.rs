@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{eligibility, moves, other_user};
+use super::operations::other_user;
+use super::{eligibility, moves};
 use crate::base::planted::{self, Fault};
 use crate::objects::node::Availability;
 use crate::objects::operation::{OperationKind, Phase, Work};

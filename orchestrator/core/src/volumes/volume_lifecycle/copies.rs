@@ -2,20 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::change;
+use super::record::change;
+use super::replaced;
 use crate::base::alarm::Alarm;
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::planted::{self, Fault};
 use crate::objects::operation::CopyEvent;
-use crate::objects::volume::{CopyStatus, Fate, OldCopy};
+use crate::objects::volume::{CopyStatus, Fate, GRACE_PERIOD, OldCopy};
 use crate::objects::{Node, Task, Volume, VolumeCopy};
 use crate::store::{State, Tx};
 use crate::volumes::volume_binding::Group;
-
-/// How long the source of a verified move is kept.
-const GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId), event: CopyEvent) {
     let now = tx.now();
@@ -33,6 +30,22 @@ pub(super) fn report(tx: &mut Tx<'_>, node: &NodeId, (name, id): (&str, CopyId),
             (CopyEvent::Size(bytes), Some(_)) => volume.size = Some(bytes),
             (CopyEvent::Deleted, _) => {
                 (volume.old_copies).retain(|copy| (&copy.id, &copy.place.node) != (&id, node));
+            }
+            (CopyEvent::InTheWay, _) => replaced::expire(state, volume, |old| old.id == id),
+            (CopyEvent::Unsaved, _) => {
+                let old = volume
+                    .old_copies
+                    .iter_mut()
+                    .find(|old| old.id == id && old.has_expired());
+                if let Some(OldCopy {
+                    fate,
+                    replaced: Some(replaced),
+                    ..
+                }) = old
+                {
+                    *fate = Fate::Kept;
+                    replaced.fail(None, now);
+                }
             }
             (CopyEvent::Found, _) if !is_listed => {
                 let place = state.node(node).map(|node| VolumeCopy::on(node));

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use orch_project::hint;
 
-use super::{default_repository, history};
+use super::history;
+use super::repositories::default_repository;
 use crate::base::ids::ClusterId;
 use crate::base::planted::{self, Fault};
 use crate::objects::backups::DeploymentStamp;
@@ -99,7 +100,9 @@ pub fn pick<'a>(
     for contents in distinct(state, repositories, name) {
         let (catalog, is_own) = (&contents.catalog, Some(&contents.secret) == own.as_ref());
         let mut wanted = Vec::from_iter(catalog.of(name));
-        wanted.retain(|snapshot| snapshot.is_complete && snapshot.writer() == writer);
+        wanted.retain(|snapshot| {
+            snapshot.is_complete && !snapshot.is_replaced() && snapshot.writer() == writer
+        });
         let id = match writer.is_some() && catalog.gap().is_none() {
             true => wanted.into_iter().max_by_key(|snapshot| snapshot.order()),
             false => None,

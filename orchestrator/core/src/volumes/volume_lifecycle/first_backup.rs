@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::backups::{self, Order};
-use super::{
-    Need, Waits, change, checks, history, last_backup, operations, repositories, unreadable,
-};
+use super::eligibility::last_backup;
+use super::record::{Need, Waits, change, unreadable};
+use super::{checks, history, operations, repositories};
 use crate::base::ids::{CopyId, ServiceId};
 use crate::base::time::Timestamp;
 use crate::objects::backups::{FirstBackup, FirstStep, FoundSnapshot, Purpose};

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use super::{backups, change, repositories};
+use super::record::change;
+use super::{backups, repositories};
 use crate::base::planted::{self, Fault};
 use crate::base::time::Timestamp;
-use crate::objects::backups::{Anchor, FirstStep, FoundSnapshot, ProjectStamp, Purpose, Snapshot};
-use crate::objects::lineage::Origin;
-use crate::objects::operation::{
-    Fetched, OperationKind, RestoreRequest, SnapshotChoice, Stamp, Work,
+use crate::objects::backups::{
+    Anchor, FirstStep, FoundSnapshot, ProjectStamp, Purpose, Snapshot, Stamp,
 };
+use crate::objects::lineage::Origin;
+use crate::objects::operation::{Fetched, OperationKind, RestoreRequest, SnapshotChoice, Work};
 use crate::objects::writer::{Beginning, Position, RemovedVolume};
 use crate::objects::{Cluster, Operation, Volume};
 use crate::store::{State, Tx};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::change;
+use super::record::change;
 use crate::base::ids::{LeaseId, NodeId};
 use crate::base::planted::{self, Fault};
 use crate::base::time::Timestamp;

@@ -2,10 +2,14 @@
 //!
 //! | Module | Subject |
 //! |---|---|
+//! | `record` | finds and changes a volume's record |
 //! | `tracking` | which volumes have a record, their users and their first node |
 //! | `rebuild` | corrects a record by the copies that nodes report |
+//! | `switch`, `replacement` | how a volume gets another copy, whatever the cause; the change of its record |
+//! | `restores`, `kept` | the switches to snapshots, and the copies that one can return to |
+//! | `replaced`, `archives` | the restore points, and the uploads of their copies |
 //! | `moves` | when a move begins, and where it goes |
-//! | `backups`, `timing` | how a backup begins, and what a restore fetches; when a backup is due |
+//! | `backups`, `timing` | how a backup begins; when one is due |
 //! | `coverage`, `checkpoints` | which data a project has; its backups from one instant |
 //! | `clones`, `clone_placement` | new volumes with the data of others, and their node |
 //! | `first_backup` | the check of a new repository, and the backup that follows it |
@@ -28,6 +32,7 @@
 //! Stopping and replacing the tasks is up to `orchestrate::relocate`.
 
 mod adoption;
+mod archives;
 mod automatic;
 mod backups;
 pub(crate) mod checkpoints;
@@ -42,6 +47,7 @@ mod eligibility;
 mod first_backup;
 mod history;
 pub mod inherited;
+pub(crate) mod kept;
 mod leases;
 mod moves;
 mod new_secrets;
@@ -49,9 +55,14 @@ mod operations;
 pub(crate) mod project;
 mod queue;
 mod rebuild;
+mod record;
 pub mod recovery;
 pub mod recovery_plan;
+pub(crate) mod replaced;
+mod replacement;
 mod repositories;
+mod restores;
+mod switch;
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -70,10 +81,14 @@ pub use first_backup::describe_passed_over;
 pub(crate) use leases::change_revocation;
 pub use leases::{LeaseTimer, grants};
 pub(crate) use new_secrets::{check_backup_target, check_new_file};
-pub(crate) use operations::{abort_stuck, other_user};
+pub(crate) use operations::abort_stuck;
 pub(crate) use queue::{begin, cancel, enqueue, withdraw_unrequested_backups};
 pub(crate) use rebuild::distrust_records;
+pub(crate) use record::{Need, busy, find};
+use record::{Waits, names};
+pub(crate) use replacement::Initiator;
 pub use repositories::{default_repository, named_repositories};
+pub(crate) use switch::{Source, Switch};
 pub use timing::{backup_deadline, pause_warning};
 pub(crate) use tracking::{ensure_record, obstacle, track, track_first_writes};
 pub use users::users_by_volume;
@@ -83,32 +98,14 @@ pub use warnings::{Departure, left_behind};
 
 use std::collections::BTreeSet;
 
-use crate::base::alarm::{Alarm, Alarms, Clockwork};
+use crate::base::alarm::{Alarms, Clockwork};
 use crate::base::ids::{CopyId, NodeId};
-use crate::base::refusal::ControlError;
+
 use crate::base::scope::{Scope, Unit};
-use crate::objects::Volume;
+
 use crate::objects::operation::{CopyEvent, VolumeReport};
-use crate::store::{ObjectKey, State, Tx};
+use crate::store::{ObjectKey, Tx};
 use crate::volumes::volume_binding::Group;
-
-/// What a volume can wait for that depends on volumes and services outside of its group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Need {
-    /// A node with room for its tasks and for another move.
-    Target,
-    /// The end of the operation that creates its repository, or of other backups that go first.
-    Repository,
-    /// The end of the operations on the volume that it is copied from.
-    CloneSource,
-}
-
-/// When a volume must be looked at again even if its group does not change.
-#[derive(Default)]
-struct Waits {
-    alarm: Alarm,
-    needs: Vec<Need>,
-}
 
 /// Runs before the orchestrators, which leave a task alone while its volumes are being moved.
 /// Returns what volumes wait for.
@@ -151,6 +148,9 @@ pub(crate) fn run(
             timing::follow_schedule(tx, &name, &mut waits);
             verification::follow_schedule(tx, &name, &mut waits.alarm);
             copies::expire(tx, &name, &mut waits.alarm);
+            archives::follow(tx, &name, &mut waits.alarm);
+            replaced::expire_in_time(tx, &name, &mut waits.alarm);
+            checkpoints::watch(tx, &name, &mut waits.alarm);
         }
         history::follow_readers(tx, &name);
         let unit = Unit::Volume(name);
@@ -220,76 +220,4 @@ fn deleted_copies(reports: &[VolumeReport]) -> BTreeSet<(&String, &CopyId)> {
         }
     }
     deleted
-}
-
-/// The volumes of a scope, and the tracked volumes of its services, also of those that are gone.
-fn names(state: &State, scope: &Scope) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    let Scope::Only(units) = scope else {
-        names.extend(state.volumes().map(|volume| volume.name.clone()));
-        names.extend(
-            state
-                .operations()
-                .flat_map(|operation| operation.subjects())
-                .cloned(),
-        );
-        return names;
-    };
-    for unit in units {
-        match unit {
-            Unit::Service(id) => {
-                names.extend(state.volumes_of(id).map(|volume| volume.name.clone()))
-            }
-            Unit::Volume(name) => names.extend([name.clone()]),
-            Unit::Container(_) | Unit::FloatingIps => {}
-        }
-    }
-    names
-}
-
-/// Changes a volume's record, and stores it if it differs.
-fn change(tx: &mut Tx<'_>, name: &str, edit: impl FnOnce(&State, &mut Volume)) {
-    let Some(old) = tx.volume_by_name(name) else {
-        return;
-    };
-    let mut volume = Volume::clone(old);
-    edit(tx, &mut volume);
-    if volume != **old {
-        tx.put(volume);
-    }
-}
-
-/// The record of a volume that a user has named.
-pub(crate) fn find(state: &State, name: &str) -> Result<Volume, ControlError> {
-    match state.volume_by_name(name) {
-        Some(volume) => Ok(Volume::clone(volume)),
-        None if state.nodes().any(|node| node.has_volume(name)) => {
-            Err(ControlError::FailedPrecondition(format!(
-                "volume {name} is not tracked: give its service the label orch.volumes=move or \
-                 orch.volumes=wait. A project's directory is tracked shortly after a task has \
-                 written to it, or at once if x-orch.data lists it"
-            )))
-        }
-        None => Err(ControlError::not_found("volume", name)),
-    }
-}
-
-/// Why nothing else can be done with a volume now.
-pub(crate) fn busy(state: &State, volume: &Volume) -> Option<String> {
-    let operation = state.operation(volume.operation.as_ref()?)?;
-    let (name, kind) = (&volume.name, operation.kind().as_str());
-    Some(format!(
-        "a {kind} of volume {name} is in progress: wait for it, or run \"orchctl volume cancel \
-         {name}\""
-    ))
-}
-
-/// Why a volume's node cannot copy it now.
-fn unreadable(state: &State, volume: &Volume) -> Option<String> {
-    let node = volume.owner().and_then(|id| state.node(id));
-    let unfit = node.and_then(|node| node.unfit.as_ref());
-    let reason = crate::volumes::volume_binding::unavailability(state, volume)
-        .or_else(|| Some(format!("its node is unfit: {}", unfit?.cause)))
-        .or_else(|| (!volume.is_present()).then(|| "no task has used it yet".to_owned()));
-    busy(state, volume).or_else(|| Some(format!("volume {}: {}", volume.name, reason?)))
 }

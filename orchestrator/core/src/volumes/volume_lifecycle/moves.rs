@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::operations::{self, retry_delay};
-use super::{Need, Waits, change, find, unreadable};
+use super::operations::retry_delay;
+use super::record::{Need, Waits, change, find, unreadable};
+use super::replacement::Initiator;
+use super::switch::{Source, Switch};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::planted::{self, Fault};
 use crate::base::refusal::ControlError;
 use crate::objects::node::Availability;
-use crate::objects::operation::Work;
+
 use crate::objects::options::volumes::Policy;
 use crate::objects::volume::{OperationKind, Retry};
 use crate::objects::{Node, Service, Volume};
@@ -69,11 +71,12 @@ pub(super) fn consider(tx: &mut Tx<'_>, name: &String, waits: &mut Waits) {
         || group.has_requests();
     let mut placed = group.volumes().filter(|volume| volume.current.is_some());
     let is_ready = placed.all(|volume| unreadable(tx, volume).is_none());
-    if is_ready && !must_wait {
+    let mut is_queued = !is_ready || must_wait;
+    if !is_queued {
+        let switch = switch(&group, &owner.id, target.clone(), Initiator::Placement);
         let id = CopyId::from_random(tx.random());
-        begin(tx, id, &group, (&owner.id, target), true);
+        is_queued = switch.begin(tx, id).is_err();
     }
-    let is_queued = !is_ready || must_wait;
     change(tx, name, |_, volume| volume.is_queued = is_queued);
 }
 
@@ -152,17 +155,14 @@ fn sibling_restores(state: &State, group: &Group) -> BTreeMap<NodeId, usize> {
     counts
 }
 
-fn begin(
-    tx: &mut Tx<'_>,
-    id: CopyId,
-    group: &Group,
-    (source, target): (&NodeId, &NodeId),
-    is_automatic: bool,
-) {
-    let volumes = group.volumes().filter(|of| of.owner() == Some(source));
+/// The move of those volumes of a group that are on the node `from`.
+fn switch(group: &Group, from: &NodeId, to: NodeId, by: Initiator) -> Switch {
+    let volumes = group.volumes().filter(|of| of.owner() == Some(from));
     let names = volumes.map(|volume| volume.name.clone()).collect();
-    let work = Work::Move { is_automatic };
-    operations::begin(tx, id, work, names, (Some(source), target));
+    Switch {
+        by,
+        source: Source::Own { names, to },
+    }
 }
 
 /// Moves a volume with its group to a node, or to the best one.
@@ -197,8 +197,8 @@ pub(super) fn move_volume(
         ));
     }
     let target = choose(tx, &group, |node| to.map_or(node != owner, |to| node == to));
-    begin(tx, id, &group, (owner, &target.map_err(refuse)?), false);
-    Ok(())
+    let switch = switch(&group, owner, target.map_err(refuse)?, Initiator::User);
+    switch.begin(tx, id).map_err(refuse)
 }
 
 /// The best of the `allowed` nodes that can run a group, or why none can.

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::conditions::{has_stopped, node_fault, outage_behind_job, task_fault};
+use super::record::change;
 use super::{
-    change, checkpoints, checks, eligibility, first_backup, history, leases, recovery, repositories,
+    archives, checkpoints, checks, first_backup, history, leases, replacement, repositories,
 };
 use crate::base::ids::{CopyId, NodeId};
-use crate::base::planted::{self, Fault};
+
 use crate::objects::backups::Purpose;
-use crate::objects::lineage::Origin;
+
 use crate::objects::operation::{OperationEvent, Phase, Work};
-use crate::objects::volume::{
-    CopyStatus, CurrentCopy, Fate, OldCopy, OperationKind, Outcome, Retry,
-};
+use crate::objects::volume::{Fate, OldCopy, OperationKind, Outcome, Retry};
 use crate::objects::{Meta, Operation, Task, Volume, VolumeCopy};
 use crate::store::{ObjectKey, State, Tx};
 use crate::tasks::orchestrate::drain_order;
@@ -90,7 +89,7 @@ pub(crate) fn abort_stuck(tx: &mut Tx<'_>, name: &String) {
 
 /// Names a task that keeps a node from replacing one of these volumes, because no operation stops
 /// it.
-pub(crate) fn other_user(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Option<String> {
+pub(super) fn other_user(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Option<String> {
     let tasks = state.tasks_on(node).filter(|task| task.occupies_node());
     let mut global = tasks.filter(|task| volume_binding::replica(task).is_none());
     global.find_map(|task| {
@@ -110,6 +109,9 @@ pub(super) fn advance(tx: &mut Tx<'_>, names: &BTreeSet<String>) {
     for operation in BTreeMap::from_iter(by_id).into_values() {
         if let Work::Check(check) = &operation.work {
             checks::advance(tx, &operation, check);
+            continue;
+        } else if let Work::Archive(archive) = &operation.work {
+            archives::advance(tx, &operation, archive);
             continue;
         }
         if operation.freeze().is_some() {
@@ -159,6 +161,8 @@ pub(super) fn report(
     };
     if let Work::Check(check) = &operation.work {
         return checks::report(tx, &operation, check, event);
+    } else if let Work::Archive(archive) = &operation.work {
+        return archives::report(tx, &operation, archive, event);
     }
     match event {
         OperationEvent::Surveyed(_) | OperationEvent::Verified { .. } => {}
@@ -221,8 +225,7 @@ pub(super) fn commit(tx: &mut Tx<'_>, operation: &Operation) {
         return;
     };
     repositories::remember(tx, operation);
-    let (now, host) = (tx.now(), &place.hostname);
-    let copy = CurrentCopy::new(operation.id.clone(), place.clone(), CopyStatus::Staged);
+    let host = &place.hostname;
     let result = operation.progress.as_ref().map_or("", |of| &of.message);
     let message = match operation.kind() {
         OperationKind::Move => format!("moved to {host}: {result}"),
@@ -231,46 +234,9 @@ pub(super) fn commit(tx: &mut Tx<'_>, operation: &Operation) {
             format!("restored on {host}: {result}")
         }
     };
-    if operation.kind() == OperationKind::Restore && !operation.is_recovery() {
-        for name in &operation.volumes {
-            recovery::start_failed_users(tx, name);
-        }
-    }
     history::unpin(tx, operation);
-    let state = State::clone(tx);
-    end(tx, operation, Ok(message), |volume| match &operation.work {
-        Work::Restore(restore) => {
-            let choice = restore.snapshots.get(&volume.name);
-            let fetched = operation.progress.as_ref();
-            let fetched = fetched.and_then(|progress| progress.fetched.get(&volume.name));
-            let snapshot = fetched.map(|fetched| fetched.snapshot.id.clone());
-            let snapshot = snapshot.or_else(|| choice?.id.clone());
-            let origin = Origin::Restored { snapshot };
-            let copy = copy.clone().beginning(operation.id.clone(), origin, now);
-            let loss = eligibility::loss(volume, now).filter(|_| restore.is_automatic);
-            volume.replace_copy(Some(copy), now);
-            volume.loss = loss;
-            if let Some(choice) = choice {
-                history::restored(&state, volume, choice, fetched, now);
-            }
-        }
-        Work::Clone(_) => {
-            let copy = copy
-                .clone()
-                .beginning(operation.id.clone(), Origin::Existing, now);
-            volume.replace_copy(Some(copy), now);
-        }
-        Work::Move { .. } | Work::Backup(_) | Work::Check(_) => {
-            volume.retire_copy(Some(copy.clone()), now);
-        }
-    });
-    for name in &operation.volumes {
-        if let Some(volume) = tx.volume(name).cloned()
-            && !operation.is_clone_of(name)
-        {
-            volume_binding::follow_owner(tx, &volume);
-        }
-    }
+    replacement::install(tx, operation, place);
+    end(tx, operation, Ok(message), |_| {});
 }
 
 fn saved(
@@ -398,7 +364,7 @@ fn end(
     for name in &operation.volumes {
         change(tx, name, |_, volume| {
             (volume.operation, volume.is_queued) = (None, false);
-            if !operation.is_clone_of(name) || planted::is(Fault::CommitCloneToSource) {
+            if !operation.is_clone_of(name) {
                 volume.record_outcome(outcome.clone());
                 edit(volume);
             }

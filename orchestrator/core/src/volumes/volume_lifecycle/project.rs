@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use super::conditions::{has_stopped, node_fault};
 use super::queue::withdraw_unrequested_backups;
+use super::record::{busy, find};
+use super::replacement::Initiator;
+use super::repositories::default_repository;
 use super::repositories::is_being_created;
-use super::{backups, busy, checkpoints, default_repository, find, history, operations};
+use super::switch::{Source, Switch};
+use super::{backups, checkpoints, history, operations, restores};
 use crate::base::ids::{CopyId, PlanId};
 use crate::objects::backups::{ProjectStamp, Purpose};
-use crate::objects::operation::{Phase, Restore, RestoreRequest, Work};
+use crate::objects::operation::{Phase, RestoreRequest};
 use crate::objects::volume::CopyStatus;
 use crate::objects::{Operation, Volume};
 use crate::store::{State, Tx};
@@ -69,7 +73,7 @@ pub(crate) fn stage(
 ) -> Result<(), String> {
     let mut choices = BTreeMap::new();
     for request in requests {
-        backups::track_for_restore(tx, request.target());
+        restores::track_for_restore(tx, request.target());
         history::pin(tx, request);
         withdraw_unrequested_backups(tx, request.target());
         choices.insert(request.target().clone(), backups::choice(tx, request)?);
@@ -87,19 +91,16 @@ pub(crate) fn stage(
         }
         let volume = find(tx, request.target()).map_err(|error| error.to_string())?;
         let naming = |reason| format!("volume {}: {reason}", volume.name);
-        let names = BTreeSet::from_iter(snapshots.keys().cloned());
-        let source = backups::restore_source(tx, names.iter()).map_err(naming)?;
-        let target = backups::restore_target(tx, &volume, &group, None).map_err(naming)?;
-        if let Some(reason) = operations::other_user(tx, &target, &names) {
-            return Err(reason);
-        }
-        let work = Work::Restore(Restore {
-            snapshots,
-            is_automatic: false,
-            plan: Some(plan.clone()),
-        });
+        let to = restores::restore_target(tx, &volume, &group, None).map_err(naming)?;
+        let switch = Switch {
+            by: Initiator::Plan(plan.clone()),
+            source: Source::Snapshots {
+                choices: snapshots,
+                to,
+            },
+        };
         let id = CopyId::from_random(tx.random());
-        operations::begin(tx, id, work, names, (source.as_ref(), &target));
+        switch.begin(tx, id).map_err(naming)?;
     }
     Ok(())
 }

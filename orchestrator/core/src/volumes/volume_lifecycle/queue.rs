@@ -1,7 +1,8 @@
 //! Lets a user's move, backup or restore wait for the operation before it.
 
 use super::operations::{self, CANCELED};
-use super::{Need, backups, change, clones, find, history, moves, repositories, verification};
+use super::record::{Need, change, find};
+use super::{backups, clones, history, moves, repositories, restores, verification};
 use crate::base::ids::CopyId;
 use crate::base::refusal::ControlError;
 use crate::objects::backups::Purpose;
@@ -61,7 +62,7 @@ fn begin_as(tx: &mut Tx<'_>, request: &Request, id: CopyId) -> Result<(), Contro
     match request {
         Request::Move { name, to } => moves::move_volume(tx, id, name, to.as_ref()),
         Request::Backup { name, repository } => backups::back_up(tx, id, name, repository.clone()),
-        Request::Restore(request) => backups::restore(tx, id, request),
+        Request::Restore(request) => restores::restore(tx, id, request),
     }
 }
 

@@ -4,8 +4,9 @@
 //! manager. It is then *unverified*: no task, move or backup starts until the nodes have reported
 //! and the lineages prove which copy is the newest, or until a user chooses the data.
 
+use super::clones;
 use super::operations::{self, RESTORED};
-use super::{change, clones};
+use super::record::change;
 use crate::base::ids::CopyId;
 use crate::base::planted::{self, Fault};
 use crate::base::time::Timestamp;

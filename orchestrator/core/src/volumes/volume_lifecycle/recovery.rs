@@ -47,6 +47,11 @@ pub fn lost_volumes(state: &State) -> Vec<&Arc<Volume>> {
     state.volumes().filter(awaits_user).collect()
 }
 
+pub(super) fn is_any_lost(state: &State, names: &BTreeSet<String>) -> bool {
+    let mut volumes = names.iter().filter_map(|name| state.volume(name));
+    volumes.any(|volume| is_lost(state, volume))
+}
+
 fn is_lost(state: &State, volume: &Volume) -> bool {
     let is_tracked = volume.policy != Policy::Prefer || volume.candidates.is_empty();
     is_tracked
@@ -94,7 +99,7 @@ pub fn undecided(state: &State, hostname: &str) -> BTreeMap<String, String> {
 /// Call this before a user replaces a volume's current copy. If that copy is lost, the failed
 /// replicas that mount it get a new task, whatever their restart policy says: they have probably
 /// failed with their disk.
-pub(crate) fn start_failed_users(tx: &mut Tx<'_>, name: &String) {
+pub(super) fn start_failed_users(tx: &mut Tx<'_>, name: &String) {
     if !tx.volume(name).is_some_and(|volume| is_lost(tx, volume)) {
         return;
     }

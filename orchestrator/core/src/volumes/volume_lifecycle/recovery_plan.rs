@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::defaults::{self, Contents, Pick};
+use super::first_backup::describe_passed_over;
 use super::recovery::{Source, best_sources, lost_volumes};
-use super::{describe_passed_over, first_backup, history};
+use super::{first_backup, history};
 use crate::base::ids::ClusterId;
 use crate::base::planted::{self, Fault};
 use crate::base::time::Timestamp;
@@ -37,6 +38,8 @@ pub struct Skipped {
     pub reason: String,
     /// Whether tasks run without its data.
     pub is_needed: bool,
+    /// Whether a user has removed its volume.
+    pub is_removed: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -56,6 +59,7 @@ impl<'a> Plan<'a> {
                     Some(reason) => Some(Skipped {
                         reason,
                         is_needed: true,
+                        is_removed: false,
                     }),
                 },
             };
@@ -224,6 +228,7 @@ fn reason_to_skip(
             && node.has_volume(name)
             && copies.iter().all(|seen| seen.node.id != node.id)
     });
+    let is_removed = history::was_removed(state, name, &snapshot.summary());
     let (fact, is_needed) = if !snapshot.is_complete {
         (
             "none of its backups is known to be complete".to_owned(),
@@ -235,7 +240,7 @@ fn reason_to_skip(
             && holders.any(|node| node.has_unchanged_volume(name))
             && viewpoint.relation(snapshot) == Relation::Foreign;
         ("only another cluster has saved it".to_owned(), is_unfilled)
-    } else if history::was_removed(state, name, &snapshot.summary()) {
+    } else if is_removed {
         ("it was removed, or is no longer tracked".to_owned(), false)
     } else if let Some(seen) = survivor {
         (
@@ -259,5 +264,9 @@ fn reason_to_skip(
         contents.secret,
         snapshot.id
     );
-    Some(Skipped { reason, is_needed })
+    Some(Skipped {
+        reason,
+        is_needed,
+        is_removed: is_removed && !is_needed,
+    })
 }

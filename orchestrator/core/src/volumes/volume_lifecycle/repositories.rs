@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::change;
+use super::record::change;
 use crate::base::ids::{FileId, NodeId};
 use crate::objects::operation::{Expectation, Goal, Work};
 use crate::objects::repository::Location;
@@ -40,7 +40,7 @@ pub(super) fn may_create(operation: &Operation) -> bool {
     match &operation.work {
         Work::Backup(backup) => !backup.must_exist,
         Work::Check(check) => check.goal == Goal::Survey(Expectation::Create),
-        Work::Move { .. } | Work::Restore(_) | Work::Clone(_) => false,
+        Work::Move { .. } | Work::Restore(_) | Work::Clone(_) | Work::Archive(_) => false,
     }
 }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::backups::{self, Order, schedule};
+use super::record::{Need, Waits, change, unreadable};
 use super::repositories::is_being_created;
-use super::{Need, Waits, change, checkpoints, history, unreadable};
+use super::{checkpoints, history};
 use crate::base::ids::CopyId;
 use crate::base::time::Timestamp;
 use crate::objects::Volume;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{change, history, names, rebuild};
+use super::record::{change, names};
+use super::{history, rebuild};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::scope::{Scope, Unit};
 use crate::base::time::Timestamp;

@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use super::{backups, change, checks, find, operations, timing};
+use super::record::{change, find};
+use super::{backups, checks, operations, timing};
 use crate::base::alarm::Alarm;
 use crate::base::ids::CopyId;
 use crate::base::refusal::ControlError;
@@ -31,7 +32,7 @@ fn begin(tx: &mut Tx<'_>, volume: &Volume) -> Result<CopyId, String> {
     if let Some(running) = running_verification(tx, &volume.name) {
         return Ok(running.id.clone());
     }
-    let repository = super::default_repository(tx, volume);
+    let repository = super::repositories::default_repository(tx, volume);
     let repository = repository
         .ok_or_else(|| format!("it has no backups: give its service the label {REPOSITORY}"))?;
     let request = RestoreRequest {

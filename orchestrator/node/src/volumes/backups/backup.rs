@@ -1,7 +1,7 @@
 //! Backups and restores: gets a consistent view of the volumes, and hands it to restic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -110,6 +110,7 @@ impl Worker {
             let retention = Retention {
                 operation: self.operation.id.clone(),
                 rules: rules.clone(),
+                checkpoint_rules: backup.checkpoint_rules.clone(),
                 latest: snapshot.clone(),
                 now: captured_at.min(self.operation.meta.created_at),
             };
@@ -178,15 +179,9 @@ impl Worker {
             ids.insert(name.clone(), id.with_context(|| format!("volume {name}"))?);
             sizes.insert(name.clone(), restic.bytes_done());
         }
-        let receipt = NewSnapshot {
-            tree: Tree::Directory(self.receipt_directory().await?),
-            host,
-            tags: upload.receipt_tags(&sizes),
-            // So that it is not what `restic restore latest` takes.
-            time: captured_at.before(Duration::from_secs(1)),
-            deletions: Deletions::Fail,
-            parent: None,
-        };
+        let receipt = self
+            .receipt(host, upload.receipt_tags(&sizes), captured_at)
+            .await?;
         let saved = self.save(restic, "the receipt", receipt).await;
         saved.context("cannot mark the backup as complete")?;
         Ok(ids)
@@ -201,12 +196,26 @@ impl Worker {
         self.with_progress(progress, restic.back_up(snapshot)).await
     }
 
-    /// restic makes no snapshot without a file.
-    async fn receipt_directory(&self) -> Result<PathBuf> {
+    /// The snapshot which says that those of the time `time` are complete.
+    pub(super) async fn receipt(
+        &self,
+        host: String,
+        tags: Vec<String>,
+        time: Timestamp,
+    ) -> Result<NewSnapshot> {
+        // restic makes no snapshot without a file.
         let directory = self.volumes.options.run_dir.join("receipt");
         tokio::fs::create_dir_all(&directory).await?;
         tokio::fs::write(directory.join("README"), RECEIPT_TEXT).await?;
-        Ok(directory)
+        Ok(NewSnapshot {
+            tree: Tree::Directory(directory),
+            host,
+            tags,
+            // So that it is not what `restic restore latest` takes.
+            time: time.before(Duration::from_secs(1)),
+            deletions: Deletions::Fail,
+            parent: None,
+        })
     }
 
     pub(crate) fn repository(&self, secret: &FileId) -> Result<Repository> {

@@ -76,13 +76,7 @@ impl Worker {
             let read = decimal_size(restic.bytes_done());
             restic.with_last_error(format!("reading snapshot {:.8}: {read}", snapshot.id))
         };
-        let reading = async {
-            match restic.verify(&snapshot.id).await {
-                Ok(bytes) => Ok(bytes),
-                // It takes no lock, so a prune may have moved the data meanwhile.
-                Err(_) => restic.verify(&snapshot.id).await,
-            }
-        };
+        let reading = restic.read_back(&snapshot.id);
         let read = self.with_progress(progress, reading).await;
         Ok(OperationEvent::Verified {
             bytes: read.with_context(|| snapshot.describe())?,

@@ -10,7 +10,7 @@ use orch_units::decimal_size;
 use orchd_trust::durable;
 
 use crate::volumes::layout::DATA;
-use crate::volumes::worker::Worker;
+use crate::volumes::worker::{RESERVE, Worker};
 use crate::volumes::{Layout, disk_usage, on_disk};
 
 impl Worker {
@@ -99,11 +99,24 @@ impl Worker {
     pub(crate) async fn check_space_for_clone(&self, layout: &Layout, bytes: u64) -> Result<()> {
         let root = layout.root().to_owned();
         if let Some((free, total)) = on_disk(move || Ok(orch_content::disk_space(&root))).await? {
-            let needed = space_for_clone(bytes, total);
+            let assignment = self.volumes.assignment();
+            let own = assignment
+                .volumes
+                .values()
+                .filter(|it| it.owner() == Some(&self.volumes.node));
+            let sizes = own.filter(|it| it.backups.plan.is_some()).map(|it| {
+                // The record of a young volume may still have its first size.
+                match self.operation.is_clone_of(&it.name) {
+                    true => bytes,
+                    false => it.size.unwrap_or(0),
+                }
+            });
+            let backup = sizes.max().map_or(0, |size| size.saturating_add(RESERVE));
+            let needed = space_for_clone(bytes, total, backup);
             ensure!(
                 free >= needed,
-                "a copy must leave a fifth of the disk free, so {} needs {} and has only {}: \
-                 remove unused branches or volumes",
+                "a copy must leave a fifth of the disk free, and room for backups, so {} needs {} \
+                 and has only {}: remove unused branches or volumes",
                 crate::host::name(),
                 decimal_size(needed),
                 decimal_size(free)

@@ -1,5 +1,6 @@
 //! Backs volumes up, restores them and clones them.
 
+pub(super) mod archive;
 pub(super) mod backup;
 pub(super) mod captures;
 pub(super) mod check;

@@ -294,6 +294,7 @@ mod tests {
         };
         let (queue, rules) = (Queue::default(), Rules::from([("last".to_owned(), 1)]));
         let with = |rules: &Rules| Retention {
+            checkpoint_rules: None,
             operation: CopyId::from_random(1),
             rules: rules.clone(),
             latest: "0123abcd".to_owned(),

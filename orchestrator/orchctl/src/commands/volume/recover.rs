@@ -21,6 +21,8 @@ use crate::{output, view};
 /// How long a restored cluster may take to hear from its nodes, or to count them as down.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(500);
+/// More removed volumes than this share one line.
+const NAMED_REMOVALS: usize = 3;
 
 /// Recovers the volumes of a node, or all that are lost.
 pub(super) async fn run(client: &Client, args: &VolumeRecover) -> Result<()> {
@@ -86,7 +88,19 @@ pub(super) async fn run(client: &Client, args: &VolumeRecover) -> Result<()> {
 fn report_skipped(plan: &VolumeRecovery, args: &VolumeRecover) -> Result<Vec<String>> {
     warn(&plan.errors);
     let mut failures = Vec::new();
-    for skipped in &plan.skipped {
+    let removed = plan.skipped.iter().filter(|it| it.removed).count();
+    let has_many_removed = removed > NAMED_REMOVALS;
+    if has_many_removed {
+        output::line(&format!(
+            "{removed} volumes are not restored, because they were removed: \"orchctl volume \
+             snapshots\" lists their backups"
+        ))?;
+    }
+    for skipped in plan
+        .skipped
+        .iter()
+        .filter(|it| !(it.removed && has_many_removed))
+    {
         let line = printable(&format!(
             "{} is not restored: {}",
             skipped.name, skipped.reason

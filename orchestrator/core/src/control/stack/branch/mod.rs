@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_project::Names;
 use orch_project::branch::{Branch, BranchRequest, DataSource, Egress};
 use orch_project::labels::ONE_OFF;
+use orch_project::record::OwnedVolume;
 use orch_project::request::{Operation, Removal};
 
 pub(super) use volumes::places;
@@ -185,10 +186,29 @@ pub fn check_data_source(
             "project {name} is deployed with its own data, and --data-from replaces none: name a \
              new project with -p"
         )
+    } else if let Some(volume) = own_data(state, stack).filter(|_| branch.is_none()) {
+        format!(
+            "project {name} has its own data in {volume}, and --data-from replaces none: name a \
+             new project with -p"
+        )
     } else {
         return Ok(());
     };
     Err(ControlError::FailedPrecondition(refusal))
+}
+
+/// A volume with data that `down` has left of a project.
+fn own_data<'a>(state: &State, stack: &'a Stack) -> Option<&'a String> {
+    let has_data = |name: &String, kind: &OwnedVolume| match (state.volume(name), kind) {
+        (None, _) | (_, OwnedVolume::External) => false,
+        // Tasks also write caches to the directories of their code.
+        (Some(volume), OwnedVolume::Directory(_)) => volume.backups.last.is_some(),
+        (Some(volume), OwnedVolume::Named(_) | OwnedVolume::Anonymous(_)) => {
+            volume.current.is_some()
+        }
+    };
+    let mut volumes = stack.record.volumes.iter();
+    Some(volumes.find(|(name, kind)| has_data(name, kind))?.0)
 }
 
 fn end(tx: &mut Tx<'_>, mut stack: Stack, request: &BranchRequest) -> Result<(), ControlError> {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_project::hint;
 
-use crate::base::ids::NodeId;
+use crate::base::ids::{NodeId, PlanId};
 use crate::control::stack::current_stack;
+use crate::objects::HistoryEntry;
 use crate::store::State;
 use crate::volumes::snapshots::Checkpoint;
 use crate::volumes::volume_lifecycle::checkpoints::operations;
@@ -26,18 +27,31 @@ pub fn checkpoints<'a>(
     Checkpoint::all(distinct.map(|it| &it.catalog), stack, &saved)
 }
 
+/// The named checkpoints that keep a deployment's code, although no repository has them any more.
+pub fn vanished<'a>(
+    state: &'a State,
+    stack: &str,
+    listed: &[Checkpoint<'_>],
+) -> Vec<(&'a PlanId, &'a HistoryEntry)> {
+    let entries = state.history(stack);
+    let named = entries.flat_map(|entry| entry.checkpoints.iter().map(|id| (id, &**entry)));
+    let is_gone = |id: &str| !is_being_made(state, id) && listed.iter().all(|it| it.id != id);
+    named.filter(|(id, _)| is_gone(id.as_str())).collect()
+}
+
+fn is_being_made(state: &State, id: &str) -> bool {
+    state.plan_inputs().any(|plan| plan.id.as_str() == id) || operations(state, id).next().is_some()
+}
+
 /// Fails if a restore may need one of a checkpoint's snapshots.
 pub fn check_removal(
     state: &State,
     stack: &str,
     checkpoint: &Checkpoint<'_>,
 ) -> Result<(), String> {
-    let mut plans = state.plan_inputs();
     if state.is_rehearsal() {
         return Err("this cluster is a rehearsal, and its original needs it".to_owned());
-    } else if plans.any(|plan| plan.id.as_str() == checkpoint.id)
-        || operations(state, checkpoint.id).next().is_some()
-    {
+    } else if is_being_made(state, checkpoint.id) {
         return Err("it is still being made".to_owned());
     }
     for snapshot in &checkpoint.snapshots {

@@ -62,7 +62,7 @@ pub fn choose<'a>(
         repositories,
         checkpoints: checkpoints(state, &stack.name, repositories),
     };
-    let mut choice = Choice::default();
+    let (mut choice, mut unsaved) = (Choice::default(), None);
     let listing = hint::compose(&stack.name, "backup ls");
     if let Moment::Named(name) = moment {
         let taken = chooser.take_checkpoint(&mut choice, name);
@@ -85,7 +85,10 @@ pub fn choose<'a>(
             Coverage::Unused | Coverage::Unwritten => continue,
             Coverage::LeftOut(reason) | Coverage::Missing(reason) => reason,
             _ if !is_restorable(state, &stack, &name) => "other services use it too".to_owned(),
-            Coverage::Saved(_) => "the backup does not have it".to_owned(),
+            Coverage::Saved(_) => {
+                unsaved = Some(name.clone());
+                "the backup does not have it".to_owned()
+            }
         };
         choice
             .notices
@@ -96,15 +99,7 @@ pub fn choose<'a>(
             "none of its volumes has such a backup: see \"orchctl volume snapshots\"".to_owned(),
         );
     }
-    let mut snapshots = choice.snapshots.values();
-    let later = snapshots.find_map(|(_, it)| defaults::later_deployment(state, it));
-    if let Some(stamp) = later
-        && state
-            .stack_services(&stack.name)
-            .any(|it| !it.is_stopped && !it.runs_once())
-    {
-        return Err(defaults::describe_later_deployment(&stack.name, stamp));
-    }
+    choice.check_tasks(state, &stack, unsaved.as_ref())?;
     choice.note_separated_volumes();
     if with_deployment {
         choice.deployment = Some(choice.common_deployment(state, &stack.name)?.key.number);
@@ -204,7 +199,8 @@ impl<'a> Chooser<'a, '_> {
         let has_only_begun = |pick: &Pick<'_>| {
             let snapshot = pick.chosen.snapshot;
             let all = pick.contents.catalog.of(&snapshot.volume).iter();
-            snapshot.is_of_beginning() && all.filter(|it| it.is_complete).count() == 1
+            snapshot.is_of_beginning()
+                && all.filter(|it| it.is_complete && !it.is_replaced()).count() == 1
         };
         let rank = |pick: &Pick<'_>| (!has_only_begun(pick), pick.chosen.snapshot.time);
         let last = picks.into_iter().max_by_key(rank);
@@ -257,7 +253,7 @@ impl<'a> Chooser<'a, '_> {
         let too_late = BTreeSet::from_iter(too_late.map(|snapshot| &snapshot.id));
         let earlier = all
             .iter()
-            .filter(|(_, it)| it.time <= time && !too_late.contains(&it.id));
+            .filter(|(_, it)| it.time <= time && !it.is_replaced() && !too_late.contains(&it.id));
         if let Some(last) = earlier.max_by_key(|(_, snapshot)| snapshot.time) {
             if has_own {
                 return self.follow_replacement(name, &all, *last, time).map(Some);
@@ -333,6 +329,41 @@ impl<'a> Choice<'a> {
         }
     }
 
+    /// Fails if running code would meet data from a later deployment, or would miss the restored
+    /// data. `unsaved` is a mounted volume that gets none.
+    fn check_tasks(
+        &mut self,
+        state: &State,
+        stack: &Stack,
+        unsaved: Option<&String>,
+    ) -> Result<(), String> {
+        let mut services = state.stack_services(&stack.name);
+        if !services.any(|it| !it.is_stopped && !it.runs_once()) {
+            return Ok(());
+        }
+        let mut snapshots = self.snapshots.values();
+        if let Some(stamp) = snapshots.find_map(|(_, it)| defaults::later_deployment(state, it)) {
+            return Err(defaults::describe_later_deployment(&stack.name, stamp));
+        }
+        let record = &stack.record;
+        for name in self
+            .snapshots
+            .keys()
+            .filter(|it| record.owns(it) && !record.is_mounted(it))
+        {
+            if let Some(unsaved) = unsaved {
+                return Err(format!(
+                    "its services no longer mount {name}, and the backup lacks {unsaved}: run \
+                     \"{}\", repeat this command, and deploy the files that fit the backup",
+                    hint::compose(&stack.name, "stop")
+                ));
+            }
+            self.notices
+                .push(format!("{name} is restored, but no service mounts it now"));
+        }
+        Ok(())
+    }
+
     fn note_separated_volumes(&mut self) {
         for (name, (_, snapshot)) in &self.snapshots {
             let is_apart = |other: &&String| {
@@ -390,13 +421,21 @@ impl<'a> Choice<'a> {
             entry_of(state, stack, stamp)
                 .is_none_or(|then| then.key != newest.key && !restores_alike(state, then, newest))
         };
-        if let Some(stamp) = self.stamps().into_iter().flatten().find(differs) {
-            self.notices.push(format!(
-                "the data is from deployment {stamp}, but the project stays at deployment {}: to \
-                 return to both, add --with-deployment",
-                newest.key.number
-            ));
-        }
+        let Some(stamp) = self.stamps().into_iter().flatten().find(differs) else {
+            return;
+        };
+        let number = newest.key.number;
+        self.notices.push(match entry_of(state, stack, stamp) {
+            Some(_) => format!(
+                "the data is from deployment {stamp}, but the project stays at deployment \
+                 {number}: to return to both, add --with-deployment"
+            ),
+            None => format!(
+                "the data is from a deployment of {}, which the history no longer has: the \
+                 project keeps its present code",
+                stamp.began_at.to_utc_text()
+            ),
+        });
     }
 }
 

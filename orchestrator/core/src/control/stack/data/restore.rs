@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::choice::is_restorable;
 use super::hold;
-use super::steps::{recall_copies, set_specs};
+use super::points::{recall_copies, snapshots_of_point};
+use super::steps::set_specs;
 use crate::base::ids::PlanId;
 use crate::base::time::Timestamp;
 use crate::control::stack::history::{self, Monitoring, is_one_shot};
@@ -48,6 +49,13 @@ pub(in crate::control::stack) struct Accepted {
 struct Target {
     origin: Origin,
     specs: BTreeMap<String, ServiceSpec>,
+}
+
+/// What a restore replaces. See [`RestoreInput`].
+struct Staged {
+    volumes: Names,
+    archived: Names,
+    target: Option<Target>,
 }
 
 /// What happens to the services, all of which are stopped.
@@ -93,29 +101,17 @@ impl ProjectRestore {
         }
         history::review(tx, &self.stack, Monitoring::CutShort);
         let id = PlanId::from_random(tx.random());
-        let (volumes, target) = match &self.order.source {
-            RestoreSource::Backup {
-                snapshots,
-                deployment,
-            } => {
-                project::stage(tx, &id, &requests(tx, &stack, snapshots)?)?;
-                let target = deployment.map(|number| self.earlier_deployment(tx, number));
-                (snapshots.keys().cloned().collect(), target.transpose()?)
-            }
-            RestoreSource::Undo | RestoreSource::Kept(_) => {
-                let point = self.point(&stack).ok_or("it has no restore to undo")?;
-                check_mounted(&stack, point)?;
-                try_out(tx, |tx| recall_copies(tx, point))?;
-                let volumes = point.copies.keys().cloned().collect();
-                (volumes, self.replaced_deployment(point))
-            }
-        };
+        let Staged {
+            volumes,
+            archived,
+            target,
+        } = self.stage(tx, &id, &stack)?;
         let services = self.services(tx, &stack, target.as_ref())?;
         try_out(tx, |tx| set_specs(tx, &self.stack, &services.specs))?;
         let plan = planner::plan_restore(&stack.record, &services.started)?;
         let is_undo = self.order.source == RestoreSource::Undo;
         let point = match &self.order.source {
-            RestoreSource::Kept(id) => stack.restore_point(id).cloned(),
+            RestoreSource::Kept(id) => stack.restore_point(id).cloned().map(Box::new),
             RestoreSource::Backup { .. } | RestoreSource::Undo => None,
         };
         stack.version += 1;
@@ -133,6 +129,7 @@ impl ProjectRestore {
                 volumes,
                 is_undo,
                 point,
+                archived,
                 running: services.running,
                 suspended: services.suspended,
                 rollback: target.map(|target| target.origin),
@@ -147,6 +144,40 @@ impl ProjectRestore {
         advance(tx, stored);
         let notices = services.notices;
         Ok(Accepted { id, notices })
+    }
+
+    /// Lets the nodes fetch the snapshots.
+    fn stage(&self, tx: &mut Tx<'_>, id: &PlanId, stack: &Stack) -> Result<Staged, String> {
+        if let RestoreSource::Backup {
+            snapshots,
+            deployment,
+        } = &self.order.source
+        {
+            if snapshots.is_empty() {
+                return Err("none of its volumes has such a backup".to_owned());
+            }
+            project::stage(tx, id, &requests(tx, stack, snapshots)?)?;
+            let target = deployment.map(|number| self.earlier_deployment(tx, number));
+            return Ok(Staged {
+                volumes: snapshots.keys().cloned().collect(),
+                archived: Names::new(),
+                target: target.transpose()?,
+            });
+        }
+        let point = self.point(stack).ok_or("it has no restore to undo")?;
+        let snapshots = snapshots_of_point(tx, stack, point)?;
+        project::stage(tx, id, &requests(tx, stack, &snapshots)?)?;
+        let archived = Names::from_iter(snapshots.into_keys());
+        try_out(tx, |tx| recall_copies(tx, id, stack, point, &archived))?;
+        let volumes = point
+            .copies
+            .keys()
+            .map(|name| stack.record.successor(name, &stack.name));
+        Ok(Staged {
+            volumes: volumes.cloned().collect(),
+            archived,
+            target: self.replaced_deployment(point),
+        })
     }
 
     /// The restore point that it returns to, unless it fetches snapshots.
@@ -249,28 +280,11 @@ impl ProjectRestore {
     }
 }
 
-/// A copy cannot change its volume, and the tasks would not see it in one that they have left.
-fn check_mounted(stack: &Stack, point: &RestorePoint) -> Result<(), String> {
-    for (name, copy) in &point.copies {
-        let successor = stack.record.successor(name, &stack.name);
-        if copy.is_some() && successor != name {
-            return Err(format!(
-                "its anonymous volume is now {successor}, and the replaced data is in {name}: \
-                 restore a backup instead, or see \"orchctl volume inspect {name}\""
-            ));
-        }
-    }
-    Ok(())
-}
-
 fn requests(
     state: &State,
     stack: &Stack,
     snapshots: &BTreeMap<String, SnapshotAddress>,
 ) -> Result<Vec<RestoreRequest>, String> {
-    if snapshots.is_empty() {
-        return Err("none of its volumes has such a backup".to_owned());
-    }
     let mut requests = Vec::new();
     for (name, snapshot) in snapshots {
         if !is_restorable(state, stack, name) {

@@ -9,22 +9,21 @@ use orch_project::readiness::Failure;
 use orch_project::record::OwnedVolume;
 
 use super::backup::obstacles;
+use super::points::{has_data, recall_copies};
 use crate::base::ids::CopyId;
 use crate::base::planted::{self, Fault};
 use crate::control::stack::record::without_driver;
 use crate::control::stack::{changes, current_stack, history, restored};
-use crate::control::volumes::volume_lifecycle::switch_copy;
+
 use crate::control::{Actor, update_service};
 use crate::objects::backups::ProjectStamp;
 use crate::objects::mount::Mount;
-use crate::objects::project_data::{
-    DataInput, ReplacedCopy, ReplacedDeployment, RestoreInput, RestorePoint,
-};
+use crate::objects::project_data::{DataInput, ReplacedDeployment, RestoreInput, RestorePoint};
 use crate::objects::stack::PlannedService;
 use crate::objects::{Operation, PlanInput, Service, ServiceSpec, StackPlan};
 use crate::store::{State, Tx};
 use crate::volumes::volume_binding::describe_operation;
-use crate::volumes::volume_lifecycle::{self, project};
+use crate::volumes::volume_lifecycle::{project, replaced};
 
 /// Whether a step is done, or why it has failed.
 type Progress = Result<bool, String>;
@@ -148,14 +147,14 @@ fn outcome(state: &State, name: &str, operation: &str) -> Progress {
 
 /// Ends with the hold, in the log entry that stops the first services.
 fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progress {
-    let fetches = !restore.is_undo && restore.point.is_none();
-    if fetches && !project::is_staged(tx, &stored.id, &restore.volumes)? {
+    if !project::is_staged(tx, &stored.id, restore.fetched())? {
         return Ok(false);
     }
     let mut stack = current_stack(tx, &stored.stack);
     let mut last = stack.last_restore.take().unwrap_or_default();
     if !last.is_holding && restore.is_undo {
         let mut undone = RestorePoint {
+            stamp: replaced::stamp(tx, Some(&stored.stack)),
             is_undone: true,
             deployment: (restore.rollback.as_ref()).map(|_| present_deployment(tx, &stored.stack)),
             ..RestorePoint::default()
@@ -164,6 +163,7 @@ fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progres
         stack.earlier_points.push(undone);
     } else if !last.is_holding {
         stack.earlier_points.push(*std::mem::take(&mut last));
+        last.stamp = replaced::stamp(tx, Some(&stored.stack));
     }
     last.is_holding = true;
     note_copies(tx, &mut last, restore);
@@ -185,14 +185,7 @@ fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progres
 
 fn note_copies(state: &State, point: &mut RestorePoint, restore: &RestoreInput) {
     point.running.extend(restore.running.iter().cloned());
-    for name in &restore.volumes {
-        let current = state.volume(name).and_then(|it| it.current.as_ref());
-        let copy = current.map(|copy| ReplacedCopy {
-            id: copy.id.clone(),
-            node: copy.place.node.clone(),
-        });
-        point.copies.entry(name.clone()).or_insert(copy);
-    }
+    replaced::note_copies(state, point, &restore.volumes);
 }
 
 /// All volumes and all specs change in one log entry, while the services are stopped.
@@ -203,19 +196,25 @@ fn replace(
     restore: &RestoreInput,
 ) -> Progress {
     let mut stack = current_stack(tx, &stored.stack);
-    let last = stack.last_restore.as_mut();
-    let last = last.ok_or("its volumes were removed")?;
-    if restore.is_undo {
-        recall_copies(tx, last)?;
-    } else if let Some(point) = &restore.point {
-        recall_copies(tx, point)?;
-    } else if !project::commit(tx, &stored.id, &restore.volumes)? {
+    let last = stack
+        .last_restore
+        .as_deref()
+        .ok_or("its volumes were removed")?;
+    if !project::commit(tx, &stored.id, restore.fetched())? {
         return Ok(false);
+    }
+    if restore.recalls() {
+        let point = restore.point.as_deref().unwrap_or(last);
+        recall_copies(tx, &stored.id, &stack, point, restore.fetched())?;
     }
     if let Some(origin) = &restore.rollback {
         // The data of earlier points is later than the code that comes now, too.
         let present = present_deployment(tx, &stored.stack);
-        for point in stack.earlier_points.iter_mut().chain([&mut **last]) {
+        for point in stack
+            .earlier_points
+            .iter_mut()
+            .chain(stack.last_restore.as_deref_mut())
+        {
             point.deployment.get_or_insert_with(|| present.clone());
         }
         tx.put(stack);
@@ -235,17 +234,24 @@ fn install(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progr
     if !project::is_installed(tx, &replaced.cloned().collect())? {
         return Ok(false);
     }
-    // A point ends when its copies are current again, or have been deleted.
-    let points = &mut stack.earlier_points;
-    points.retain(|point| tx.kept_copies(point).next().is_some());
+    stack.earlier_points.retain(|point| has_data(tx, point));
+    if let Some(recalled) = &restore.point {
+        // Tasks write to its copies again.
+        stack
+            .earlier_points
+            .retain(|point| point.id() != recalled.id());
+    }
     if planted::is(Fault::KeepOneRestorePoint) {
-        points.clear();
+        stack.earlier_points.clear();
     }
     if restore.is_undo {
-        let next = points.iter().rposition(|point| !point.is_undone);
-        stack.last_restore = next.map(|index| Box::new(points.remove(index)));
+        stack.end_last_restore();
     } else if let Some(last) = &mut stack.last_restore {
         last.is_holding = false;
+    }
+
+    for point in stack.restore_points() {
+        replaced::order_upload(tx, point);
     }
     tx.put(stack);
     Ok(true)
@@ -265,28 +271,6 @@ fn present_deployment(state: &State, stack: &str) -> ReplacedDeployment {
             .map(|service| (service.spec.name.clone(), service.spec.clone()))
             .collect(),
     }
-}
-
-/// Makes the copies that a restore has replaced the current ones again.
-pub(super) fn recall_copies(tx: &mut Tx<'_>, last: &RestorePoint) -> Result<(), String> {
-    for (name, copy) in &last.copies {
-        volume_lifecycle::ensure_record(tx, name);
-        let current = tx.volume(name).and_then(|volume| volume.current.as_ref());
-        let is_replaced = |copy: &&ReplacedCopy| current.is_none_or(|own| own.id != copy.id);
-        let Some(copy) = copy.as_ref().filter(is_replaced) else {
-            continue;
-        };
-        let node = tx.node(&copy.node).filter(|node| node.provides_volumes());
-        let node = node.cloned().ok_or_else(|| {
-            format!(
-                "the node with the replaced copy of {name} is down: bring it back, or restore a \
-                 backup"
-            )
-        })?;
-        volume_lifecycle::withdraw_unrequested_backups(tx, name);
-        switch_copy(tx, name, &node, Some(copy.id.clone())).map_err(|error| error.to_string())?;
-    }
-    Ok(())
 }
 
 /// Gives services the containers of earlier specs, and leaves them no way back to the present

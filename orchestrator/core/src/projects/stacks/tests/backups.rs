@@ -146,6 +146,7 @@ fn retention_spares_a_named_backup_and_its_removal_spares_the_last_one() {
     let ([contents], state) = (shop.contents(), &shop.world.bench.state);
     let all = contents.catalog.of("shop_db.a");
     let retention = Retention {
+        checkpoint_rules: None,
         operation: CopyId::LOWEST,
         rules: Rules::from([("last".to_owned(), 1)]),
         latest: all[2].id.clone(),

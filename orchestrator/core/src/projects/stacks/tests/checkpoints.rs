@@ -97,8 +97,9 @@ fn no_task_resumes_before_all_are_frozen_by_command_or_by_schedule() {
 }
 
 #[test]
-fn freeze_waits_neither_for_a_failed_backup_nor_for_a_node_that_is_down() {
-    let faults: [fn(&mut Shop); 2] = [
+fn freeze_waits_neither_for_a_failed_backup_nor_for_a_node_that_hangs_or_is_down() {
+    let faults: [fn(&mut Shop); 3] = [
+        |shop| shop.world.wait(15 * 60),
         |shop| tell(shop, 1, OperationEvent::Failed("no space".to_owned())),
         |shop| shop.world.bench.set_node(1, NodeState::Down),
     ];
@@ -183,6 +184,7 @@ fn retention_waits_for_the_whole_checkpoint_and_keeps_the_last_complete_one() {
         let all = contents.catalog.of("shop_db.a");
         let last = all.last().unwrap();
         let retention = Retention {
+            checkpoint_rules: None,
             operation: CopyId::LOWEST,
             rules: Rules::from([("last".to_owned(), 1)]),
             latest: last.id.clone(),
@@ -204,6 +206,60 @@ fn retention_waits_for_the_whole_checkpoint_and_keeps_the_last_complete_one() {
     next_hour(&mut shop);
     shop.work(&[0, 1]);
     assert_eq!(expired(&shop), [0, 1, 2]);
+}
+
+#[test]
+fn retention_leaves_no_part_of_a_checkpoint_whatever_the_rules_and_volumes() {
+    let mut shop = Shop::new();
+    let keeping = |shop: &Shop, key, node, rule| {
+        with_labels(shop.service(key, node), &[HOURLY, (KEEP, rule)])
+    };
+    shop.deploy(vec![
+        keeping(&shop, "db", 0, "last=1"),
+        keeping(&shop, "web", 1, "last=2"),
+    ]);
+    for hour in 0..8 {
+        if hour == 3 {
+            let mut web = keeping(&shop, "web", 1, "last=2");
+            web.task.container.mounts.pop();
+            shop.deploy(vec![web]);
+        }
+        next_hour(&mut shop);
+        let backups = Vec::from_iter(shop.world.bench.state.operations().cloned());
+        shop.work(&[0, 1]);
+        for operation in backups {
+            let (backup, state) = (operation.backup().unwrap(), shop.world.bench.state.clone());
+            for record in operation
+                .volumes
+                .iter()
+                .filter_map(|name| state.volume(name))
+            {
+                let retention = Retention {
+                    operation: operation.id.clone(),
+                    rules: backup.method.keep.clone(),
+                    checkpoint_rules: backup.checkpoint_rules.clone(),
+                    latest: record.backups.last.clone().unwrap().id,
+                    now: shop.world.bench.now,
+                };
+                let [contents] = shop.contents();
+                let expired = retention.expired(&contents.catalog, &backup.writer, record);
+                let ids = contents.catalog.with_receipts(&expired);
+                // The next IDs come from the length of the list.
+                for listed in shop.repository.iter_mut().filter(|it| ids.contains(&it.id)) {
+                    listed.tags.clear();
+                }
+            }
+        }
+    }
+    let contents = shop.contents();
+    let all = checkpoints(&shop.world.bench.state, SHOP, &contents);
+    let all = all.iter().filter(|it| it.first().set().is_some());
+    // The last one with the dropped volume, and the two newest.
+    let expected = [(true, 4), (true, 3), (true, 3)];
+    assert_eq!(
+        Vec::from_iter(all.map(|it| (it.is_complete(), it.volumes().len()))),
+        expected
+    );
 }
 
 #[test]
@@ -232,6 +288,14 @@ fn restore(shop: &mut Shop, name: &str) {
     shop.report_disks();
 }
 
+/// The restore point that has a copy.
+fn point_with(shop: &Shop, id: &CopyId) -> RestoreSource {
+    let stack = current_stack(&shop.world.bench.state, SHOP);
+    let mut points = stack.restore_points();
+    let point = points.find(|point| point.copies.values().flatten().any(|copy| copy.id == *id));
+    RestoreSource::Kept(point.unwrap().id().unwrap().to_string())
+}
+
 #[test]
 fn undo_reaches_todays_data_after_any_number_of_restores_and_loses_nothing_itself() {
     let mut shop = Shop::new();
@@ -248,7 +312,7 @@ fn undo_reaches_todays_data_after_any_number_of_restores_and_loses_nothing_itsel
     assert!(shop.restore_from(RestoreSource::Undo).is_err());
     let stack = current_stack(&shop.world.bench.state, SHOP);
     assert_eq!(stack.restore_points().count(), 3);
-    let source = RestoreSource::Kept(states[3][0].to_string());
+    let source = point_with(&shop, &states[3][0]);
     let id = shop.restore_from(source).unwrap();
     shop.finish(&id);
     assert_eq!(
@@ -269,9 +333,7 @@ fn restore_point_brings_its_code_back_if_a_later_restore_has_rolled_that_back() 
     let id = shop.begin_restore("safe", true).unwrap();
     shop.finish(&id);
     shop.report_disks();
-    let id = shop
-        .restore_from(RestoreSource::Kept(today[0].to_string()))
-        .unwrap();
+    let id = shop.restore_from(point_with(&shop, &today[0])).unwrap();
     shop.finish(&id);
     assert_eq!(
         (shop.copies(), shop.running().as_str()),
@@ -354,7 +416,7 @@ fn named_checkpoint_keeps_its_code_through_any_number_of_deployments_until_it_is
     shop.finish(&id);
     assert_eq!(shop.running(), "db web:v1");
 
-    let release = StackCommand::ReleaseCode {
+    let release = StackCommand::ForgetCheckpoint {
         stack: SHOP.to_owned(),
         id: checkpoint,
     };

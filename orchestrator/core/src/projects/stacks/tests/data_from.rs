@@ -336,6 +336,24 @@ fn unsafe_requests_are_refused_and_order_nothing() {
 }
 
 #[test]
+fn project_that_is_down_does_not_become_a_branch() {
+    let mut world = with_staging(&[]);
+    finish(&mut world, |world| {
+        world.deployment(Deployment::default(), vec![db(world)], Graph::default())
+    });
+    copy_all(&mut world);
+    finish(&mut world, |world| {
+        let removal = Removal {
+            services: names(&["db"]),
+            ..Removal::default()
+        };
+        world.request(Operation::Remove(removal), Graph::default())
+    });
+    let refusal = branch_db(&mut world, from("staging")).unwrap_err();
+    assert!(refusal.contains("has its own data in shop_db"), "{refusal}");
+}
+
+#[test]
 fn deployer_needs_the_grant_for_a_project_and_for_one_volume() {
     let mut world = with_staging(&[]);
     world.actor.rights = Rights {

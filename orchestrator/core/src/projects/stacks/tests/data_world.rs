@@ -171,6 +171,17 @@ impl Shop {
                 event: CopyEvent::Usable,
             }));
         }
+        for volume in state.volumes() {
+            let expired = volume
+                .old_copies
+                .iter()
+                .filter(|old| old.has_expired() && old.place.node == node);
+            reports.extend(expired.map(|old| VolumeReport::Copy {
+                name: volume.name.clone(),
+                id: old.id.clone(),
+                event: CopyEvent::Deleted,
+            }));
+        }
         if reports.is_empty() {
             return false;
         }
@@ -181,34 +192,46 @@ impl Shop {
     }
 
     pub(super) fn carry_out(&mut self, operation: &Operation) -> OperationEvent {
-        let backup = match &operation.work {
-            Work::Backup(backup) => backup,
+        let (state, mut time) = (&self.world.bench.state, self.world.bench.now);
+        let mut upload = Upload {
+            id: operation.id.clone(),
+            stamp: None,
+        };
+        let mut parts = BTreeMap::new();
+        match &operation.work {
+            Work::Backup(backup) => {
+                upload.stamp.clone_from(&backup.stamp);
+                for name in &operation.volumes {
+                    parts.insert(
+                        name,
+                        upload.tags(name, state.volume(name).unwrap().timeline()),
+                    );
+                }
+            }
+            Work::Archive(archive) => {
+                (upload.stamp, time) = (Some(archive.stamp.clone()), archive.time);
+                parts.insert(&archive.volume, upload.tags_of_replaced(archive, None));
+            }
             Work::Check(_) => return OperationEvent::Surveyed(None),
             Work::Move { .. } | Work::Restore(_) | Work::Clone(_) => {
                 return OperationEvent::Done(Progress::default());
             }
-        };
-        let upload = Upload {
-            id: operation.id.clone(),
-            stamp: backup.stamp.clone(),
-        };
-        let bench = &self.world.bench;
+        }
         let mut add = |tags| {
             let id = format!("{:08x}", self.repository.len());
             self.repository.push(Listed {
                 id: id.clone(),
-                time: bench.now,
-                host: host(&backup.writer),
+                time,
+                host: host(upload.stamp.as_ref().unwrap().writer.id()),
                 tags,
                 size: None,
             });
             id
         };
-        let mut snapshots = BTreeMap::new();
-        for name in &operation.volumes {
-            let timeline = bench.state.volume(name).unwrap().timeline();
-            snapshots.insert(name.clone(), add(upload.tags(name, timeline)));
-        }
+        let snapshots = parts
+            .into_iter()
+            .map(|(name, tags)| (name.clone(), add(tags)));
+        let snapshots = BTreeMap::from_iter(snapshots);
         add(upload.receipt_tags(&snapshots.keys().map(|name| (name.clone(), 1)).collect()));
         OperationEvent::Saved {
             snapshots,

@@ -18,6 +18,7 @@ mod model;
 mod names;
 mod one_offs;
 mod overlaps;
+mod replaced;
 mod reports;
 mod resources;
 mod restores;

@@ -330,3 +330,31 @@ fn restore_supersedes_a_deployment_that_hangs() {
     shop.finish(&id);
     assert_eq!(shop.running(), "db web:v1");
 }
+
+#[test]
+fn running_project_is_not_restored_into_volumes_that_it_has_replaced_by_others() {
+    let mut shop = Shop::new();
+    shop.back_up("safe");
+    finish(&mut shop.world, |world| {
+        let removal = Removal {
+            services: names(&["web"]),
+            ..Removal::default()
+        };
+        world.request(Operation::Remove(removal), Graph::default())
+    });
+    let site = shop.world.deployment(
+        Deployment::default(),
+        vec![shop.service("site", 1)],
+        Graph::default(),
+    );
+    let id = shop.world.submit(site).unwrap();
+    shop.finish(&id);
+    let refusal = shop.begin_restore("safe", false).unwrap_err();
+    assert!(refusal.contains("no longer mount shop_web"), "{refusal}");
+
+    finish(&mut shop.world, |world| {
+        world.request(Operation::Stop(names(&["db", "site"])), Graph::default())
+    });
+    let id = shop.begin_restore("safe", false).unwrap();
+    shop.finish(&id);
+}

@@ -2,10 +2,14 @@
 
 use super::Verdict::{Delete, Keep, Wait};
 use super::*;
+use crate::base::ids::ClusterId;
 use crate::base::time::Timestamp;
 use crate::objects::VolumeCopy;
+use crate::objects::backups::{Purpose, Stamp};
 use crate::objects::lineage::{Lineage, Origin, Timeline};
+use crate::objects::replaced::Replaced;
 use crate::objects::volume::{CopyStatus, CurrentCopy};
+use crate::objects::writer::Writer;
 
 /// The copy in question is `OWN`. A move has come from `SOURCE`, or has led to `NEXT`.
 const SOURCE: u128 = 1;
@@ -104,6 +108,30 @@ impl Scene {
     fn removed() -> Self {
         let mut scene = Self::moved();
         scene.record.old_copies[0].is_removed_by_user = true;
+        scene.begin_other_timeline();
+        scene
+    }
+
+    /// A copy that a restore has replaced was uploaded, and has expired.
+    fn expired() -> Self {
+        let mut scene = Self::moved();
+        let writer = Writer {
+            cluster: ClusterId::from_random(1),
+            forks: Vec::new(),
+        };
+        scene.record.old_copies[0].replaced = Some(Box::new(Replaced {
+            stamp: Stamp {
+                writer,
+                sequence: 1,
+                purpose: Purpose::Replaced,
+                project: None,
+            },
+            is_saved: true,
+            failures: 0,
+            failed_at: Timestamp::default(),
+            error: None,
+        }));
+        scene.has_snapshot = true;
         scene.begin_other_timeline();
         scene
     }
@@ -235,4 +263,19 @@ fn refused_order_lists_the_copy_again() {
     assert_eq!(case.events(Keep), [CopyEvent::Deleted, CopyEvent::Found]);
     assert_eq!(case.events(Delete), [CopyEvent::Deleted]);
     assert_eq!(case.events(Wait), []);
+}
+
+#[test]
+#[rustfmt::skip]
+fn replaced_copy_goes_only_while_a_snapshot_has_its_content() {
+    check(Scene::expired, &[
+        ("the snapshot has it", |_| {}, Delete),
+        ("nothing proves that", |scene| scene.has_snapshot = false, Keep),
+        ("it was chosen again since", Scene::choose_again, Keep),
+        ("the current copy is gone", |scene| scene.other = None, Keep),
+        ("the leader has not ordered it", |scene| scene.set_fate(Fate::Kept, true), Wait),
+    ]);
+    let scene = Scene::expired();
+    let case = Case::of(&scene.copy, Some(&scene.record), &NodeId::from_random(OWN));
+    assert_eq!(case.events(Keep), [CopyEvent::Unsaved]);
 }

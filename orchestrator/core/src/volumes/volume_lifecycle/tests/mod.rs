@@ -132,7 +132,7 @@ fn skip_first_backups(tx: &mut crate::store::Tx<'_>) {
         }
     }
     for name in Vec::from_iter(tx.volumes().map(|volume| volume.name.clone())) {
-        super::change(tx, &name, |_, volume| {
+        super::record::change(tx, &name, |_, volume| {
             if let Some(first) = &mut volume.backups.first {
                 first.step = crate::objects::backups::FirstStep::Done;
             }

@@ -172,6 +172,7 @@ impl Site {
         let catalog = self.catalog();
         Ok(match &operation.work {
             Work::Move { .. } | Work::Clone(_) => OperationEvent::Done(Progress::default()),
+            Work::Archive(_) => unreachable!("no node reports its disk"),
             Work::Check(check) if check.goal == Goal::Verify => OperationEvent::Verified {
                 snapshot: Viewpoint::from(&check.subject)
                     .choose_for_verification(&catalog)?
@@ -227,6 +228,7 @@ impl Site {
     fn expired(&self, name: &str) -> usize {
         let (catalog, cluster) = (self.catalog(), self.bench.state.cluster().unwrap());
         let retention = Retention {
+            checkpoint_rules: None,
             operation: crate::base::ids::CopyId::from_random(0),
             rules: [("last".to_owned(), 1)].into(),
             latest: catalog.of(name).last().unwrap().id.clone(),

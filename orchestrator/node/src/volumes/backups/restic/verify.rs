@@ -9,6 +9,14 @@ use super::output::Exit;
 use super::process::{Format, Run};
 
 impl Restic {
+    /// [`Self::verify`], with a second attempt in case a prune has moved the data meanwhile.
+    pub async fn read_back(&self, id: &str) -> Result<u64> {
+        match self.verify(id).await {
+            Ok(bytes) => Ok(bytes),
+            Err(_) => self.verify(id).await,
+        }
+    }
+
     /// Reads all directories and files of a snapshot from the repository, past the cache, and
     /// checks their hashes. Returns the bytes of its files. It takes no lock, so it can fail if
     /// another node prunes meanwhile.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_project::Names;
+use orch_project::branch::BranchRequest;
 use orch_project::data::RestoreSource;
 use orch_project::graph::Graph;
 use orch_project::labels::{self, GENERATION, NAMESPACE};
@@ -15,18 +16,18 @@ use orch_project::teardown::{Shared, Teardown};
 use super::{ANONYMOUS, Data, Files, KEYS, NAMED, Restore, Seen};
 use crate::base::ids::{CopyId, PlanId};
 use crate::base::time::Timestamp;
-use crate::control::stack::StackCommand;
 use crate::control::stack::data::stack_with_recovered_volumes;
-use crate::control::{Command, VolumeCommand};
+use crate::control::stack::{StackCommand, Submission, current_stack};
+use crate::control::{self, Command, VolumeCommand};
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::node::Availability;
 use crate::objects::operation::{OperationEvent, Progress, RestoreRequest, Work};
-use crate::objects::options::volumes::BACKUP;
+use crate::objects::options::volumes::{BACKUP, POLICY};
 use crate::objects::{Labels, Operation, ServiceSpec, Volume};
 use crate::projects::stacks::tests::data_world::{Shop, TO};
-use crate::projects::stacks::tests::world::{SHOP, World, name};
+use crate::projects::stacks::tests::world::{SHOP, World};
 use crate::store::State;
-use crate::testing::fixture::{Bench, with_labels};
+use crate::testing::fixture::{Bench, network_spec, on_network, with_labels};
 use crate::volumes::snapshots::{Catalog, Viewpoint, VolumeSnapshot, choose_all};
 use crate::volumes::volume_lifecycle::recovery_plan::Plan;
 
@@ -34,6 +35,7 @@ use crate::volumes::volume_lifecycle::recovery_plan::Plan;
 pub(super) const INTERVAL: u64 = 24 * 3600;
 /// The first one is the manager, and runs no task.
 const NODES: usize = 5;
+const BRANCH: &str = "branch";
 
 pub(super) struct Cluster {
     shop: Shop,
@@ -87,7 +89,29 @@ impl Storage {
                 }
                 event
             }
-            Work::Move { .. } | Work::Clone(_) => panic!("no event asks for {operation:?}"),
+            Work::Archive(archive) => {
+                let event = shop.carry_out(operation);
+                if let OperationEvent::Saved { snapshots, .. } = &event {
+                    let files = self
+                        .copies
+                        .get(&(archive.volume.clone(), archive.copy.clone()));
+                    let id = snapshots[&archive.volume].clone();
+                    self.snapshots
+                        .insert(id, files.cloned().unwrap_or_default());
+                }
+                event
+            }
+            Work::Clone(cloning) => {
+                for (source, name) in &cloning.targets {
+                    let files = self
+                        .files(shop.world.bench.state.volume(source).unwrap())
+                        .clone();
+                    self.copies
+                        .insert((name.clone(), operation.id.clone()), files);
+                }
+                OperationEvent::Done(Progress::default())
+            }
+            Work::Move { .. } => panic!("no event asks for {operation:?}"),
         }
     }
 }
@@ -157,10 +181,14 @@ impl Cluster {
     }
 
     /// Calls `visit` with each volume of each running task.
-    fn visit(&mut self, mut visit: impl FnMut((&'static str, &'static str), &mut Files)) {
+    fn visit(
+        &mut self,
+        stack: &str,
+        mut visit: impl FnMut((&'static str, &'static str), &mut Files),
+    ) {
         let state = self.state();
         for key in KEYS {
-            let Some(service) = state.service_by_name(&name(key)) else {
+            let Some(service) = state.service_by_name(&format!("{stack}_{key}")) else {
                 continue;
             };
             let task = self.shop.world.bench.serving(&service.id);
@@ -178,13 +206,20 @@ impl Cluster {
     }
 
     pub(super) fn write(&mut self, number: usize) {
-        self.visit(|_, files| files.extend([number]));
+        self.visit(SHOP, |_, files| files.extend([number]));
+    }
+
+    fn data(&mut self, stack: &str) -> Data {
+        let mut data = Data::new();
+        self.visit(stack, |place, files| {
+            drop(data.insert(place, files.clone()))
+        });
+        data.retain(|_, files| !files.is_empty());
+        data
     }
 
     pub(super) fn seen(&mut self) -> Seen {
-        let (mut data, mut versions) = (Data::new(), BTreeMap::new());
-        self.visit(|place, files| drop(data.insert(place, files.clone())));
-        data.retain(|_, files| !files.is_empty());
+        let (data, mut versions) = (self.data(SHOP), BTreeMap::new());
         for key in KEYS {
             if let Some(service) = self.shop.world.service(key) {
                 let task = self.shop.world.bench.serving(&service.id);
@@ -211,52 +246,60 @@ impl Cluster {
 
     pub(super) fn up(&mut self, version: usize) {
         let record = self.record();
-        let specs = KEYS.map(|key| self.spec(key, version, &record));
+        let specs = KEYS.map(|key| self.spec(SHOP, key, version, &record));
         let world = &mut self.shop.world;
         let up = world.deployment(Deployment::default(), specs.into(), Graph::default());
         let id = world.submit(up).unwrap();
-        for _ in 0..3 {
-            self.pass_time(6);
-        }
-        self.finish(&id);
+        self.await_deployment(&id);
     }
 
-    fn spec(&self, key: &str, version: usize, record: &Record) -> ServiceSpec {
+    fn spec(&self, stack: &str, key: &str, version: usize, record: &Record) -> ServiceSpec {
         let schedule = format!("@every {INTERVAL}s");
         let mut spec = with_labels(self.shop.world.spec(key, 1), &[TO, (BACKUP, &schedule)]);
+        spec.name = format!("{stack}_{key}");
+        spec.labels.insert(NAMESPACE.to_owned(), stack.to_owned());
+        spec.task
+            .container
+            .labels
+            .insert(labels::PROJECT.to_owned(), stack.to_owned());
         let generation = record.generation(key, false);
         let infix = generation.iter().map(|text| format!("{text}_"));
         let infix = String::from_iter(infix);
-        let cache = format!("{}_cache-4823e769_{infix}{{{{.Task.Slot}}}}", name(key));
+        let cache = format!("{}_cache-4823e769_{infix}{{{{.Task.Slot}}}}", spec.name);
         let mut labels = Labels::from([(labels::ANONYMOUS.to_owned(), "image".to_owned())]);
         labels.extend(generation.map(|text| (GENERATION.to_owned(), text)));
         spec.task.container.image = format!("app:{version}");
         spec.task.container.mounts = vec![
-            mount(NAMED, format!("{}-data", name(key)), Labels::new()),
-            mount(ANONYMOUS, cache, labels),
+            mount(stack, NAMED, format!("{}-data", spec.name), Labels::new()),
+            mount(stack, ANONYMOUS, cache, labels),
         ];
         spec
     }
 
-    fn begin_removal(&mut self, mut removal: Removal) -> PlanId {
+    fn begin_removal(&mut self, stack: &str, mut removal: Removal) -> PlanId {
         // The next `up` has no step that would create the network again.
         removal.networks.clear();
-        let world = &mut self.shop.world;
-        let request = world.request(Request::Remove(removal), Graph::default());
-        world.submit(request).unwrap()
+        let request = self
+            .shop
+            .world
+            .request(Request::Remove(removal), Graph::default());
+        self.submit(stack, request)
     }
 
     pub(super) fn down(&mut self) {
         let record = self.record();
-        let id = self.begin_removal(Selection::default().removal(&record));
+        let id = self.begin_removal(SHOP, Selection::default().removal(&record));
         self.finish(&id);
     }
 
-    pub(super) fn remove(&mut self) {
-        let record = self.record();
-        let removal = Teardown::new(SHOP, &record, &Shared::default(), &Names::new()).removal;
+    pub(super) fn remove(&mut self, stack: &str) {
+        let record = match stack {
+            SHOP => self.record(),
+            _ => current_stack(&self.state(), stack).record,
+        };
+        let removal = Teardown::new(stack, &record, &Shared::default(), &Names::new()).removal;
         let volumes = removal.volumes.clone();
-        let id = self.begin_removal(removal);
+        let id = self.begin_removal(stack, removal);
         self.work();
         for name in volumes {
             if self.state().volume(&name).is_some() {
@@ -266,12 +309,63 @@ impl Cluster {
         }
         self.shop.report_disks();
         let report = StackCommand::ReportDeletion {
-            stack: SHOP.to_owned(),
+            stack: stack.to_owned(),
             id: id.clone(),
             deleted: Deleted::default(),
         };
         self.shop.world.run(Command::Stack(report)).unwrap();
         self.finish(&id);
+    }
+
+    /// Deploys a branch, and returns what its tasks see. They then write, and the branch is removed.
+    pub(super) fn branch(&mut self, source: &str) -> Data {
+        let world = &mut self.shop.world;
+        let network = network_spec(&format!("{BRANCH}_default"), None);
+        let network = world
+            .bench
+            .write(|tx| control::create_network(tx, network))
+            .unwrap();
+        let specs = KEYS.map(|key| {
+            let mut spec = self.spec(BRANCH, key, 0, &Record::default());
+            spec.labels
+                .retain(|label, _| ![TO.0, BACKUP].contains(&label.as_str()));
+            spec.task.networks.clear();
+            on_network(with_labels(spec, &[(POLICY, "move")]), &network)
+        });
+        let deployment = Deployment {
+            branch: Some(Box::new(BranchRequest {
+                source: source.parse().ok(),
+                ..BranchRequest::default()
+            })),
+            ..Deployment::default()
+        };
+        let up = self
+            .shop
+            .world
+            .deployment(deployment, specs.into(), Graph::default());
+        let id = self.submit(BRANCH, up);
+        self.await_deployment(&id);
+        let data = self.data(BRANCH);
+        self.visit(BRANCH, |_, files| files.extend([usize::MAX]));
+        self.remove(BRANCH);
+        self.shop
+            .world
+            .run(Command::RemoveNetwork(network))
+            .unwrap();
+        data
+    }
+
+    fn submit(&mut self, stack: &str, mut submission: Submission) -> PlanId {
+        submission.version = current_stack(&self.shop.world.bench.state, stack).version;
+        stack.clone_into(&mut submission.stack);
+        self.shop.world.submit(submission).unwrap()
+    }
+
+    fn await_deployment(&mut self, id: &PlanId) {
+        for _ in 0..3 {
+            self.pass_time(6);
+        }
+        self.finish(id);
     }
 
     pub(super) fn back_up(&mut self, name: &str) {
@@ -357,8 +451,8 @@ impl Cluster {
     }
 }
 
-fn mount(target: &str, name: String, mut labels: Labels) -> Mount {
-    labels.insert(NAMESPACE.to_owned(), SHOP.to_owned());
+fn mount(stack: &str, target: &str, name: String, mut labels: Labels) -> Mount {
+    labels.insert(NAMESPACE.to_owned(), stack.to_owned());
     Mount {
         target: target.to_owned(),
         source: MountSource::Volume {

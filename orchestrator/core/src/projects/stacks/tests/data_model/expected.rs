@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use proptest::sample::Index;
+
 use super::{ANONYMOUS, Data, Event, KEYS, NAMED, Restore, Seen};
 use crate::base::time::Timestamp;
 use crate::control::stack::data::Moment;
+use crate::projects::stacks::tests::world::SHOP;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Status {
@@ -55,8 +58,7 @@ pub(super) struct Expected {
     moments: Vec<(Timestamp, Data)>,
     /// What restores have replaced, the last one at the end.
     replaced: Vec<Point>,
-    /// How many of those have anonymous volumes that `down` and `up` have ended.
-    unreachable: usize,
+
     is_restored_while_down: bool,
 }
 
@@ -88,7 +90,6 @@ impl Expected {
         } else if self.status == Status::Down {
             self.data.retain(|(_, path), _| *path != ANONYMOUS);
             self.saved.retain(|(_, path), _| *path != ANONYMOUS);
-            self.unreachable = self.replaced.len();
         }
         (self.status, self.version) = (Status::Up, version);
     }
@@ -140,7 +141,7 @@ impl Expected {
                 false => Unasked::Unspecified,
             };
         }
-        (self.replaced, self.unreachable) = (Vec::new(), 0);
+        self.replaced.clear();
     }
 
     pub(super) fn lose_cluster(&mut self, version: usize) {
@@ -152,6 +153,17 @@ impl Expected {
     fn forget_history(&mut self) {
         for (_, point) in &mut self.named {
             point.version = None;
+        }
+    }
+
+    /// The value of `--data-from`, and what the branch gets: a named checkpoint, or the live data.
+    pub(super) fn branch(&self, backup: Option<Index>) -> (String, Data) {
+        match backup
+            .filter(|_| !self.named.is_empty())
+            .map(|it| it.get(&self.named))
+        {
+            Some((name, point)) => (format!("{SHOP}@{name}"), point.data.clone()),
+            None => (SHOP.to_owned(), self.data.clone()),
         }
     }
 
@@ -167,7 +179,7 @@ impl Expected {
                 let last = self.replaced.last()?.clone();
                 return Some(Case {
                     arguments: Restore::Undo,
-                    result: (self.replaced.len() > self.unreachable).then_some(last),
+                    result: Some(last),
                 });
             }
             Event::RestoreLast => match &self.unasked {
@@ -197,6 +209,7 @@ impl Expected {
             | Event::Schedule
             | Event::RestoreNamed { .. }
             | Event::RestoreAt(_)
+            | Event::Branch(_)
             | Event::LoseNode(_)
             | Event::LoseCluster => return None,
         };

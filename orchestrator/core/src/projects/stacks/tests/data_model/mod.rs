@@ -1,5 +1,6 @@
-//! Plays random writes, backups, restores, removals and losses against the leader and against a
-//! model that says which files each task must see. A refused restore changes nothing.
+//! Plays random writes, backups, restores, branches, removals and losses against the leader and
+//! against a model that says which files each task must see. A refused restore changes
+//! nothing.
 
 mod cluster;
 mod expected;
@@ -11,6 +12,7 @@ use proptest::sample::Index;
 
 use crate::base::planted::{self, Fault};
 use crate::control::stack::data::Moment;
+use crate::projects::stacks::tests::world::SHOP;
 use cluster::Cluster;
 use expected::{Expected, Status};
 
@@ -62,6 +64,8 @@ enum Event {
     },
     RestoreAt(Index),
     Undo,
+    /// `up --data-from`, with a named checkpoint or with the live data.
+    Branch(Option<Index>),
     /// The node of a service is lost, and `volume recover` follows.
     LoseNode(usize),
     /// All nodes are lost, and the cluster's backup is older than the project. `swarm restore`,
@@ -88,7 +92,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Event::Remove),
         3 => Just(Event::BackUp),
         2 => Just(Event::Schedule),
-        9 => restore,
+        9 => restore, 2 => any::<Option<Index>>().prop_map(Event::Branch),
         1 => (0..KEYS.len()).prop_map(Event::LoseNode),
         1 => Just(Event::LoseCluster),
     ]
@@ -109,7 +113,7 @@ fn play(events: &[Event]) {
                 expected.down();
             }
             Event::Remove if expected.status != Status::Absent => {
-                cluster.remove();
+                cluster.remove(SHOP);
                 expected.remove();
             }
             Event::Write if is_up => {
@@ -124,6 +128,10 @@ fn play(events: &[Event]) {
                 cluster.pass_time(cluster::INTERVAL);
                 expected.save(cluster.now());
             }
+            Event::Branch(backup) if is_up => {
+                let (source, data) = expected.branch(backup);
+                assert_eq!(cluster.branch(&source), data, "event {number}: {source}");
+            }
             Event::LoseNode(index) if is_up => {
                 expected.lose_node(&cluster.lose_node_of(KEYS[index]));
             }
@@ -134,7 +142,7 @@ fn play(events: &[Event]) {
             }
             // The project is in no state for these.
             Event::Write | Event::Down | Event::Remove | Event::BackUp | Event::Schedule => {}
-            Event::LoseNode(_) | Event::LoseCluster => {}
+            Event::Branch(_) | Event::LoseNode(_) | Event::LoseCluster => {}
             // These follow below.
             Event::RestoreLast | Event::RestoreNamed { .. } | Event::RestoreAt(_) | Event::Undo => {
             }
@@ -220,4 +228,12 @@ fn recovered_anonymous_volumes_are_mounted_once_in_any_generation() {
         Down,
         Up,
     ]);
+}
+
+#[test]
+fn undo_reaches_replaced_data_after_it_has_left_the_nodes_and_after_down() {
+    use Event::{BackUp, Down, RestoreLast, Schedule, Undo, Up, Write};
+    let restores = [Write, BackUp, Write, RestoreLast, Write, RestoreLast];
+    play(&[&restores[..], &[Schedule, Undo, Undo]].concat());
+    play(&[&restores[..], &[Down, Up, Undo, Undo]].concat());
 }

@@ -1,21 +1,53 @@
-//! Chooses the copies that `volume adopt` makes current.
+//! Chooses the copies that a switch to kept data makes current.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::operations::other_user;
 
 use crate::base::ids::CopyId;
-use crate::control::ControlError;
+use crate::base::refusal::ControlError;
 use crate::objects::lineage::Origin;
-use crate::objects::volume::{CopyStatus, Fate, OldCopy};
-use crate::objects::{Node, Volume};
-use crate::store::State;
+use crate::objects::volume::{CopyStatus, CurrentCopy, Fate, OldCopy};
+use crate::objects::{Node, Volume, VolumeCopy};
+use crate::store::{State, Tx};
 use crate::volumes::volume_binding::{Group, unavailability};
 
-/// The copy on a node that `adopt` takes, with its generation. `None` for data without a marker.
-pub(crate) fn copy_to_adopt(
+/// A copy on a node as the first one of a new timeline, if tasks can get it.
+pub(super) fn as_current(
+    tx: &Tx<'_>,
     volume: &Volume,
     node: &Node,
     chosen: Option<&CopyId>,
-) -> Option<(CopyId, u64)> {
+    timeline: &CopyId,
+) -> Result<CurrentCopy, String> {
+    let (name, disk) = (&volume.name, node.disk_volume(&volume.name));
+    let has_data = node.has_volume(name) && disk.is_none_or(|disk| disk.has_unmarked_data);
+    let (id, generation, status) = match copy_to_adopt(volume, node, chosen) {
+        Some((id, generation)) => (id, generation, CopyStatus::Recalled),
+        None if chosen.is_none() && has_data => (timeline.clone(), 0, CopyStatus::Adopted),
+        None => {
+            return Err(format!(
+                "node {} has no such copy of volume {name}: see \"orchctl volume inspect {name}\"",
+                node.name()
+            ));
+        }
+    };
+    if disk
+        .and_then(|disk| disk.copy(&id))
+        .is_some_and(|copy| !copy.is_in_place)
+    {
+        other_user(tx, &node.id, &BTreeSet::from([name.clone()])).map_or(Ok(()), Err)?;
+    }
+    let next = CurrentCopy::new(id, VolumeCopy::on(node), status);
+    let mut next = next.beginning(timeline.clone(), Origin::Existing, tx.now());
+    if let Some(lineage) = &mut next.lineage {
+        lineage.generation = generation + 1;
+    }
+    Ok(next)
+}
+
+/// The copy on a node that `adopt` takes, with its generation. `None` for data without a marker.
+fn copy_to_adopt(volume: &Volume, node: &Node, chosen: Option<&CopyId>) -> Option<(CopyId, u64)> {
     let current = volume
         .current
         .iter()

@@ -1,0 +1,140 @@
+//! Uploads a copy that a restore has replaced, reads it back, and remembers that as the proof that
+//! its deletion needs.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, Result, ensure};
+use orch_core::base::ids::CopyId;
+use orch_core::base::time::Timestamp;
+use orch_core::objects::disk::{DiskCopy, DiskState};
+use orch_core::objects::operation::OperationEvent;
+use orch_core::objects::replaced::Archive;
+use orch_core::volumes::snapshots::{self, Upload};
+
+use super::restic::{Deletions, IfMissing, NewSnapshot, Restic, Tree};
+use crate::volumes::worker::Worker;
+use crate::volumes::{Layout, Volumes, on_disk};
+
+/// Inodes may store whole seconds, so a write this soon after a time can seem to be before it.
+const CLOCK_MARGIN: Duration = Duration::from_secs(2);
+
+/// Says that a snapshot has what a copy had at some time.
+#[derive(Clone)]
+pub(crate) struct Proof {
+    restic: Arc<Restic>,
+    snapshot: String,
+    generation: u64,
+    time: Timestamp,
+}
+
+/// By copy and volume. After a restart of orchd, a copy is uploaded again before it expires.
+pub(crate) type Proofs = Arc<Mutex<BTreeMap<(CopyId, String), Proof>>>;
+
+impl Volumes {
+    pub(crate) fn proofs(&self) -> MutexGuard<'_, BTreeMap<(CopyId, String), Proof>> {
+        self.proofs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Proof {
+    /// Whether the copy is unchanged, and the repository still lists the snapshot.
+    pub(crate) async fn holds(&self, layout: &Layout, copy: &DiskCopy) -> Result<bool> {
+        let (layout, id, time) = (layout.clone(), copy.id.clone(), self.time);
+        let is_written = on_disk(move || Ok(layout.is_written_since(&id, time))).await?;
+        Ok(copy.generation() == self.generation
+            && !is_written
+            && self.restic.has_snapshot(&self.snapshot).await?)
+    }
+}
+
+impl Worker {
+    pub(crate) async fn archive(&self, archive: &Archive) -> Result<()> {
+        let (began, name) = (tokio::time::Instant::now(), &archive.volume);
+        let time = SystemTime::now().into();
+        // No backup or restore waits for it.
+        let _job = self.volumes.jobs.verifications.acquire().await?;
+        let repository = self.repository(&archive.secret)?;
+        let restic = Restic::open(&self.volumes.options, repository, IfMissing::Fail).await?;
+        let (layout, copy) = self.replaced_copy(archive).await?;
+        tokio::time::sleep_until(began + CLOCK_MARGIN).await;
+
+        let upload = Upload {
+            id: CopyId::from_random(rand::random()),
+            stamp: Some(archive.stamp.clone()),
+        };
+        let (host, timeline) = (
+            snapshots::host(archive.stamp.writer.id()),
+            copy.lineage.as_ref(),
+        );
+        let snapshot = NewSnapshot {
+            tree: Tree::Volume(layout.directory_of(&copy.id)),
+            host: host.clone(),
+            tags: upload.tags_of_replaced(archive, timeline.map(|it| &it.timeline)),
+            time: archive.time,
+            deletions: Deletions::Fail,
+            parent: None,
+        };
+        let snapshot = restic.back_up(snapshot).await?;
+        let bytes = restic
+            .read_back(&snapshot)
+            .await
+            .context("cannot read it back")?;
+
+        // An undo may have given the copy to tasks meanwhile.
+        let (_, now) = self.replaced_copy(archive).await?;
+        ensure!(
+            now.generation() == copy.generation(),
+            "tasks have used it again"
+        );
+        let tags = upload.receipt_tags(&BTreeMap::from([(name.clone(), bytes)]));
+        let receipt = self.receipt(host, tags, archive.time).await?;
+        restic
+            .back_up(receipt)
+            .await
+            .context("cannot mark it as complete")?;
+
+        let proof = Proof {
+            restic: Arc::new(restic),
+            snapshot: snapshot.clone(),
+            generation: copy.generation(),
+            time,
+        };
+        self.volumes.proofs().insert((copy.id, name.clone()), proof);
+        let event = OperationEvent::Saved {
+            snapshots: BTreeMap::from([(name.clone(), snapshot)]),
+            message: String::new(),
+            pause: None,
+            flaw: None,
+        };
+        self.report(self.phase(), event).await;
+        Ok(())
+    }
+
+    /// The copy as it is on the disk, with the description that a restore needs beside it.
+    async fn replaced_copy(&self, archive: &Archive) -> Result<(Layout, DiskCopy)> {
+        let permit = self.volumes.locks.acquire(archive.volume.clone()).await?;
+        let found = self.volumes.engine.volume(&archive.volume).await?;
+        let layout = found
+            .as_ref()
+            .and_then(Layout::of)
+            .context("the volume is gone")?;
+        let (read, id) = (layout.clone(), archive.copy.clone());
+        let reading = on_disk(move || {
+            let _permit = permit;
+            let disk = read.inventory()?.unwrap_or_default();
+            // Without a lineage, a description would make the copy count as staged.
+            let is_usable = |it: &&DiskCopy| it.state == DiskState::Retired && it.lineage.is_some();
+            let copy = disk.copy(&id).filter(is_usable).cloned();
+            if copy.as_ref().is_some_and(|it| !it.is_in_place) {
+                read.describe_copy(&id)?;
+            }
+            Ok(copy)
+        });
+        let copy = reading
+            .await?
+            .context("the disk does not have it as a replaced copy")?;
+        Ok((layout, copy))
+    }
+}
