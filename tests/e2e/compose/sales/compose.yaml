@@ -7,7 +7,7 @@ services:
     healthcheck: {test: pg_isready -h 127.0.0.1, interval: 1s, retries: 60}
   cache:
     image: redis:7
-    command: [redis-server, --dir, /data]
+    command: [redis-server, --protected-mode, "no", --dir, /data]
     volumes: ["/data"]
   app:
     image: postgres

@@ -231,9 +231,11 @@ fn remove_old_copies(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
 ///
 /// # Errors
 ///
-/// When a service mounts it, or an operation is in progress.
+/// When a service mounts it, or an operation is in progress that does not give way.
 pub fn check_volume_removal(state: &State, name: &str) -> Result<(), ControlError> {
     let record = state.volume_by_name(name);
+    let operation = record.and_then(|volume| state.operation(volume.operation.as_ref()?));
+    let record = record.filter(|_| operation.is_some_and(|it| !it.is_unrequested_backup()));
     let busy = record.and_then(|volume| volume_lifecycle::busy(state, volume));
     let users = volume_lifecycle::users_by_volume(state, [name]).remove(name);
     let users = users.map(|users| Vec::from_iter(users).join(", "));
@@ -246,6 +248,7 @@ pub fn check_volume_removal(state: &State, name: &str) -> Result<(), ControlErro
 
 fn remove(tx: &mut Tx<'_>, name: String) -> Result<(), ControlError> {
     check_volume_removal(tx, &name)?;
+    volume_lifecycle::withdraw_unrequested_backups(tx, &name);
     volume_lifecycle::remove_record(tx, name);
     Ok(())
 }

@@ -313,6 +313,11 @@ impl Operation {
         Some(self.backup()?.stamp.as_ref()?.purpose)
     }
 
+    /// Whether it is a backup that no user has asked for, and that gives way to their commands.
+    pub fn is_unrequested_backup(&self) -> bool {
+        matches!(self.purpose(), Some(Purpose::First | Purpose::Scheduled))
+    }
+
     /// The checkpoint that it is a part of.
     pub fn checkpoint(&self) -> Option<&BackupSet> {
         self.backup()?

@@ -150,7 +150,7 @@ impl Retention {
                     .pinned()
                     .any(|id| snapshot.id.starts_with(id))
         });
-        own.extend(checkpoints.orphans_beside(&own));
+        own.extend(checkpoints.orphans_beside(catalog, &own));
         own
     }
 
@@ -214,19 +214,27 @@ impl<'a> Checkpoints<'a> {
             .collect()
     }
 
-    /// The snapshots in the checkpoints of `doomed` whose volumes the newest checkpoint lacks, as
-    /// after `down` has ended an anonymous one.
-    fn orphans_beside(&self, doomed: &[&VolumeSnapshot]) -> Vec<&'a VolumeSnapshot> {
+    /// The snapshots in the checkpoints and restore points of `doomed` whose volumes the newest
+    /// checkpoint lacks, as after `down` has ended an anonymous one.
+    fn orphans_beside(
+        &self,
+        catalog: &'a Catalog,
+        doomed: &[&VolumeSnapshot],
+    ) -> Vec<&'a VolumeSnapshot> {
         let Some(newest) = self.all.last().map(Checkpoint::volumes) else {
             return Vec::new();
         };
         let is_orphan = |snapshot: &&VolumeSnapshot| !newest.contains_key(&snapshot.volume);
         let sets = BTreeSet::from_iter(doomed.iter().filter_map(|it| Some(it.set()?.id.as_str())));
-        let ended = self.all.iter().filter(|it| sets.contains(it.id));
-        ended
-            .flat_map(|it| &it.snapshots)
-            .copied()
+        let is_whole = |id: &str| self.all.iter().any(|it| it.id == id);
+        let has_ended = |snapshot: &&VolumeSnapshot| {
+            let id = snapshot.set().map(|set| set.id.as_str());
+            id.is_some_and(|id| sets.contains(id) && (snapshot.is_replaced() || is_whole(id)))
+        };
+        catalog
+            .snapshots()
             .filter(is_orphan)
+            .filter(has_ended)
             .collect()
     }
 }

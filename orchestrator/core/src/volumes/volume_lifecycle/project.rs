@@ -52,15 +52,11 @@ pub(crate) fn save(
 
 fn is_free(state: &State, volume: &Volume) -> bool {
     let group = Group::of(state, [&volume.name]);
-    let gives_way = |operation: &Arc<Operation>| {
-        matches!(
-            operation.purpose(),
-            Some(Purpose::First | Purpose::Scheduled)
-        )
-    };
     !default_repository(state, volume).is_some_and(|secret| is_being_created(state, &secret))
         && !group.has_requests()
-        && operations::of_group(state, &group).iter().all(gives_way)
+        && operations::of_group(state, &group)
+            .iter()
+            .all(|it| it.is_unrequested_backup())
         && (volume.current.is_none() || volume.is_present())
 }
 

@@ -263,6 +263,36 @@ fn retention_leaves_no_part_of_a_checkpoint_whatever_the_rules_and_volumes() {
 }
 
 #[test]
+fn only_a_backup_by_command_holds_up_the_removal_of_its_volume() {
+    for is_by_command in [true, false] {
+        let mut shop = scheduled();
+        let name = "shop_db.a".to_owned();
+        if is_by_command {
+            let backup = VolumeCommand::Backup {
+                name: name.clone(),
+                repository: None,
+            };
+            shop.world.run(Command::Volume(backup)).unwrap();
+        } else {
+            next_hour(&mut shop);
+        }
+        finish(&mut shop.world, |world| {
+            let removal = Removal {
+                services: names(&["db"]),
+                ..Removal::default()
+            };
+            world.request(Operation::Remove(removal), Graph::default())
+        });
+        let removal = shop
+            .world
+            .run(Command::Volume(VolumeCommand::Remove(name.clone())));
+        assert_eq!(removal.is_err(), is_by_command, "{removal:?}");
+        let operations = shop.world.bench.state.operations_of(&name).count();
+        assert_eq!(operations, usize::from(is_by_command));
+    }
+}
+
+#[test]
 fn snapshots_without_a_checkpoint_are_grouped_and_can_be_restored_by_their_id() {
     let mut shop = Shop::new();
     for _ in 0..2 {
