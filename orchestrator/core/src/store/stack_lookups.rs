@@ -116,9 +116,8 @@ impl State {
         &'a self,
         point: &'a RestorePoint,
     ) -> impl Iterator<Item = (&'a String, &'a OldCopy)> {
-        point.copies.iter().filter_map(|(name, copy)| {
-            Some((name, self.volume(name)?.kept_copy(&copy.as_ref()?.id)?))
-        })
+        let copies = point.intact_copies();
+        copies.filter_map(|(name, id)| Some((name, self.volume(name)?.kept_copy(id)?)))
     }
 
     /// The specs that rollbacks can return to. Their images and files must stay.

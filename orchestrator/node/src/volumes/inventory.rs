@@ -4,6 +4,7 @@
 //! include it. A copy may lack one. All methods block.
 
 use std::fs;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -214,6 +215,17 @@ impl Layout {
         times.filter(|time| *time <= now).max().map(Timestamp::from)
     }
 
+    /// A number that changes with each write to a copy, whatever the clock says. Setting the copy
+    /// aside changes the change time of its root, so that has its modification time instead.
+    pub(super) fn fingerprint(&self, id: &CopyId) -> u64 {
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        let hashes = self.walk(id).enumerate().map(|(index, file)| match index {
+            0 => hasher.hash_one((file.ino(), file.mtime(), file.mtime_nsec())),
+            _ => hasher.hash_one((file.ino(), file.ctime(), file.ctime_nsec())),
+        });
+        hashes.fold(0, u64::wrapping_add)
+    }
+
     /// Whether anything in a copy has changed since a move left it.
     pub(super) fn is_written_since_move(&self, copy: &DiskCopy) -> io::Result<bool> {
         let released = match self.note(&copy.id)?.release {
@@ -221,17 +233,12 @@ impl Layout {
             None if copy.is_in_place => fs::metadata(self.root().join(MARKER))?.modified()?.into(),
             None => return Ok(false),
         };
-        Ok(self.is_written_since(&copy.id, released))
-    }
-
-    /// Whether anything in a copy has changed since a time.
-    pub(super) fn is_written_since(&self, id: &CopyId, time: Timestamp) -> bool {
-        let limit = Duration::from_nanos((time + CLOCK_MARGIN).as_nanos()).as_secs();
+        let limit = Duration::from_nanos((released + CLOCK_MARGIN).as_nanos()).as_secs();
         let is_later = |seconds: i64| u64::try_from(seconds).is_ok_and(|time| time > limit);
         // Setting a copy aside changes the change time of its root.
-        let mut files = self.walk(id);
+        let mut files = self.walk(&copy.id);
         let root = files.next();
-        root.is_some_and(|root| is_later(root.mtime())) || files.any(|f| is_later(f.ctime()))
+        Ok(root.is_some_and(|root| is_later(root.mtime())) || files.any(|f| is_later(f.ctime())))
     }
 }
 

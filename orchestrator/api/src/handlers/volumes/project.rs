@@ -135,7 +135,7 @@ fn point_row(state: &Store, point: &RestorePoint) -> Option<(Timestamp, StackBac
             .clone()
             .all(|(name, it)| it.archived.is_some() || copies.iter().any(|(own, _)| *own == name)),
         replaced: true,
-        unsaved: all.clone().any(|(_, it)| it.archived.is_none()),
+        unsaved: copies.iter().any(|(_, old)| old.expires_at().is_none()),
         deployment: stamp.deployment.as_ref().map(saved_deployment),
         own: true,
         kept_on: Vec::from_iter(nodes),

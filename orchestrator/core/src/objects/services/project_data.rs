@@ -27,7 +27,7 @@ pub struct RestoreInput {
     pub volumes: Names,
     /// Whether they get the copies in [`RestorePoint`], and not snapshots.
     pub is_undo: bool,
-    /// Set if they get the copies of this restore point.
+    /// The restore point that they return to. An undo of 0.6.0 has none, and takes the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<Box<RestorePoint>>,
     /// Those of them that get a snapshot of their replaced copy instead.
@@ -82,6 +82,13 @@ impl RestorePoint {
         Some(&self.stamp.as_ref()?.project.as_ref()?.set.as_ref()?.id)
     }
 
+    /// The IDs of the copies that still have its data, with their volumes' names.
+    pub fn intact_copies(&self) -> impl Iterator<Item = (&String, &CopyId)> {
+        self.copies.iter().filter_map(|(name, copy)| {
+            Some((name, &copy.as_ref().filter(|it| !it.is_outdated)?.id))
+        })
+    }
+
     /// The snapshots of its copies, with their volumes' names.
     pub fn snapshots(&self) -> impl Iterator<Item = (&String, &Archived)> {
         let copies = self.copies.iter();
@@ -99,6 +106,9 @@ pub struct ReplacedCopy {
     /// Set once it is uploaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archived: Option<Archived>,
+    /// Whether a user has returned to the copy, so that only its snapshot has the point's data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
 }
 
 /// The services as a restore has found them. The history has no specs of a failed deployment.

@@ -55,9 +55,15 @@ impl Stack {
     /// Call this when volumes have left the record. A restore point ends with its last volume, and
     /// an external one counts while the table of data has it.
     pub fn forget_restored_volumes(&mut self) {
-        let record = self.record.clone();
+        let (record, project) = (self.record.clone(), self.name.clone());
         self.retain_points(|point| {
-            point.copies.retain(|name, _| {
+            point.copies.retain(|name, copy| {
+                let is_archived = copy.as_ref().is_some_and(|it| it.archived.is_some());
+                let name = if is_archived {
+                    record.successor(name, &project)
+                } else {
+                    name
+                };
                 record.volumes.contains_key(name)
                     || record.data.rows().any(|row| row.has_volume(name))
             });

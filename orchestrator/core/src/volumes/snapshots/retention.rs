@@ -11,6 +11,7 @@ use crate::base::ids::{ClusterId, CopyId};
 use crate::base::time::Timestamp;
 use crate::objects::Volume;
 use crate::objects::backups::Purpose;
+use orch_project::labels::is_same_anonymous;
 
 /// The number of snapshots to keep, by restic's name of the period.
 pub type Rules = BTreeMap<String, u32>;
@@ -125,9 +126,26 @@ impl Retention {
         // An incomplete snapshot displaces no complete one. It is not deleted early either,
         // because it may only have lost its receipt.
         let mut kept = &kept(&self.rules, &complete) | &kept(&self.rules, &own);
-        let checkpoints = Checkpoints::of(catalog, writer, &own);
-        let rules = self.checkpoint_rules.as_ref().unwrap_or(&self.rules);
-        kept.extend(checkpoints.kept(rules, &complete));
+        let stacks = own
+            .iter()
+            .filter_map(|it| Some(it.project.as_ref()?.stack.as_str()));
+        let (last_stack, mut project) = (stacks.clone().next_back(), None);
+        for stack in BTreeSet::from_iter(stacks) {
+            let checkpoints = Checkpoints::of(catalog, writer, stack);
+            // Another project that has saved the volume applies its own rules.
+            let is_own = Some(stack) == last_stack;
+            let ids = match is_own {
+                true => checkpoints.kept(self.checkpoint_rules.as_ref().unwrap_or(&self.rules)),
+                false => checkpoints.kept(&Rules::new()),
+            };
+            kept.extend(
+                complete
+                    .iter()
+                    .filter(|it| it.is_part_of(&ids))
+                    .map(|it| it.id.as_str()),
+            );
+            project = project.or(is_own.then_some(checkpoints));
+        }
         let purposes = complete
             .iter()
             .map(|snapshot| (snapshot.time, snapshot.purpose == Some(Purpose::Command)));
@@ -150,7 +168,8 @@ impl Retention {
                     .pinned()
                     .any(|id| snapshot.id.starts_with(id))
         });
-        own.extend(checkpoints.orphans_beside(catalog, &own));
+        let orphans = project.map(|it| it.orphans_beside(catalog, &own));
+        own.extend(orphans.unwrap_or_default());
         own
     }
 
@@ -164,21 +183,16 @@ impl Retention {
     }
 }
 
-/// The complete checkpoints that one writer has made of the projects of a volume, the oldest first.
-/// Each of their volumes comes to the same verdict about them.
+/// The complete checkpoints that one writer has made of a project, the oldest first. Each of their
+/// volumes comes to the same verdict about them.
 struct Checkpoints<'a> {
+    stack: &'a str,
     all: Vec<Checkpoint<'a>>,
 }
 
 impl<'a> Checkpoints<'a> {
-    fn of(catalog: &'a Catalog, writer: &ClusterId, own: &[&VolumeSnapshot]) -> Self {
-        let stacks = own
-            .iter()
-            .filter_map(|it| Some(&it.project.as_ref()?.stack));
-        let mut all = Vec::new();
-        for stack in BTreeSet::from_iter(stacks) {
-            all.extend(Checkpoint::all([catalog], stack, &BTreeSet::new()));
-        }
+    fn of(catalog: &'a Catalog, writer: &ClusterId, stack: &'a str) -> Self {
+        let mut all = Checkpoint::all([catalog], stack, &BTreeSet::new());
         all.retain(|it| {
             let first = it.first();
             it.is_complete()
@@ -187,55 +201,62 @@ impl<'a> Checkpoints<'a> {
                 && first.writer() == Some(writer)
         });
         all.sort_by_key(|it| it.first().order());
-        Self { all }
+        Self { stack, all }
     }
 
-    /// Those of one volume's snapshots whose checkpoints stay: by the rules, or because they have
-    /// the last snapshot of a timeline.
-    fn kept(&self, rules: &Rules, snapshots: &[&'a VolumeSnapshot]) -> Vec<&'a str> {
+    /// The IDs of those that stay: by the rules, for the last snapshot of a timeline, or for a
+    /// volume that the project no longer saves, and whose rules nobody knows any more.
+    fn kept(&self, rules: &Rules) -> BTreeSet<&'a str> {
         let times = Vec::from_iter(self.all.iter().map(|it| it.first().time));
-        let mut last_by_timeline = BTreeMap::new();
+        let mut positions = kept_in_order(rules, &times);
+        let (mut last_by_timeline, saved) = (BTreeMap::new(), self.saved_volumes());
         for (position, checkpoint) in self.all.iter().enumerate() {
-            for snapshot in &checkpoint.snapshots {
-                let timeline = snapshot.timeline.as_ref().map(|timeline| &timeline.id);
-                last_by_timeline.insert((&snapshot.volume, timeline), position);
+            for VolumeSnapshot {
+                volume, timeline, ..
+            } in &checkpoint.snapshots
+            {
+                last_by_timeline.insert((volume, timeline.as_ref().map(|it| &it.id)), position);
+                if !saved.contains(volume) && !self.is_superseded(volume, &saved) {
+                    positions.insert(position);
+                }
             }
         }
-        let positions = kept_in_order(rules, &times)
+        positions.extend(last_by_timeline.into_values());
+        positions
             .into_iter()
-            .chain(last_by_timeline.into_values());
-        let ids = BTreeSet::from_iter(positions.map(|position| self.all[position].id));
-        let is_kept =
-            |it: &&&VolumeSnapshot| it.set().is_some_and(|set| ids.contains(set.id.as_str()));
-        snapshots
-            .iter()
-            .filter(is_kept)
-            .map(|it| it.id.as_str())
+            .map(|position| self.all[position].id)
             .collect()
     }
 
-    /// The snapshots in the checkpoints and restore points of `doomed` whose volumes the newest
-    /// checkpoint lacks, as after `down` has ended an anonymous one.
+    fn saved_volumes(&self) -> BTreeSet<&'a String> {
+        let newest = self.all.last().into_iter();
+        newest.flat_map(|it| it.volumes().into_keys()).collect()
+    }
+
+    /// Whether `down` and `up` have given an anonymous volume's place to one that is `saved`.
+    fn is_superseded(&self, volume: &String, saved: &BTreeSet<&String>) -> bool {
+        !saved.contains(volume)
+            && saved
+                .iter()
+                .any(|it| is_same_anonymous(it, volume, self.stack))
+    }
+
+    /// The snapshots of such volumes in the checkpoints and restore points of `doomed`.
     fn orphans_beside(
         &self,
         catalog: &'a Catalog,
         doomed: &[&VolumeSnapshot],
     ) -> Vec<&'a VolumeSnapshot> {
-        let Some(newest) = self.all.last().map(Checkpoint::volumes) else {
-            return Vec::new();
-        };
-        let is_orphan = |snapshot: &&VolumeSnapshot| !newest.contains_key(&snapshot.volume);
-        let sets = BTreeSet::from_iter(doomed.iter().filter_map(|it| Some(it.set()?.id.as_str())));
         let is_whole = |id: &str| self.all.iter().any(|it| it.id == id);
-        let has_ended = |snapshot: &&VolumeSnapshot| {
-            let id = snapshot.set().map(|set| set.id.as_str());
-            id.is_some_and(|id| sets.contains(id) && (snapshot.is_replaced() || is_whole(id)))
+        let ended = doomed.iter().filter_map(|snapshot| {
+            let id = snapshot.set()?.id.as_str();
+            (snapshot.is_replaced() || is_whole(id)).then_some(id)
+        });
+        let (ended, saved) = (BTreeSet::from_iter(ended), self.saved_volumes());
+        let is_orphan = |snapshot: &&VolumeSnapshot| {
+            snapshot.is_part_of(&ended) && self.is_superseded(&snapshot.volume, &saved)
         };
-        catalog
-            .snapshots()
-            .filter(is_orphan)
-            .filter(has_ended)
-            .collect()
+        catalog.snapshots().filter(is_orphan).collect()
     }
 }
 

@@ -338,6 +338,11 @@ impl VolumeSnapshot {
         self.spared_until.is_some()
     }
 
+    /// Whether its checkpoint has one of these IDs.
+    pub(super) fn is_part_of(&self, ids: &BTreeSet<&str>) -> bool {
+        self.set().is_some_and(|set| ids.contains(set.id.as_str()))
+    }
+
     /// What it records about its checkpoint.
     pub fn set(&self) -> Option<&BackupSet> {
         self.project.as_ref()?.set.as_ref()

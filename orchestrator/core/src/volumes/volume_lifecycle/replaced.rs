@@ -40,6 +40,7 @@ pub(crate) fn note_copies(state: &State, point: &mut RestorePoint, names: &BTree
             id: copy.id.clone(),
             node: copy.place.node.clone(),
             archived: None,
+            is_outdated: false,
         });
         point.copies.entry(name.clone()).or_insert(copy);
     }
@@ -108,7 +109,8 @@ fn project(state: &State, stamp: &Stamp) -> Option<Stack> {
     Some(Stack::clone(stack))
 }
 
-/// Takes a copy out of its restore point, because tasks are about to write to it again.
+/// Tasks are about to write to a copy again, so its restore point keeps only its snapshot. A point
+/// ends when a user has returned to all its copies.
 pub(super) fn forget_copy(tx: &mut Tx<'_>, name: &String, id: &CopyId) {
     let mut old_copies = tx.volume(name).into_iter().flat_map(|it| &it.old_copies);
     let old = old_copies.find(|old| old.id == *id);
@@ -116,10 +118,14 @@ pub(super) fn forget_copy(tx: &mut Tx<'_>, name: &String, id: &CopyId) {
         return;
     };
     stack.retain_points(|point| {
-        point
-            .copies
-            .retain(|own, copy| own != name || copy.as_ref().is_none_or(|it| it.id != *id));
-        point.is_holding || point.copies.values().any(Option::is_some)
+        point.copies.retain(|own, copy| match copy {
+            Some(copy) if own == name && copy.id == *id => {
+                copy.is_outdated = true;
+                copy.archived.is_some()
+            }
+            Some(_) | None => true,
+        });
+        point.is_holding || point.intact_copies().next().is_some()
     });
     tx.put(stack);
 }
@@ -141,7 +147,7 @@ pub(super) fn note_snapshot(tx: &mut Tx<'_>, archive: &Archive, snapshot: &str) 
             .copies
             .get_mut(&archive.volume)
             .and_then(Option::as_mut);
-        if let Some(copy) = copy.filter(|copy| copy.id == archive.copy) {
+        if let Some(copy) = copy.filter(|copy| copy.id == archive.copy && !copy.is_outdated) {
             copy.archived = Some(archived.clone());
         }
         true

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use orch_core::base::ids::CopyId;
-use orch_core::base::time::Timestamp;
 use orch_core::objects::disk::{DiskCopy, DiskState};
 use orch_core::objects::operation::OperationEvent;
 use orch_core::objects::replaced::Archive;
@@ -17,16 +16,22 @@ use super::restic::{Deletions, IfMissing, NewSnapshot, Restic, Tree};
 use crate::volumes::worker::Worker;
 use crate::volumes::{Layout, Volumes, on_disk};
 
-/// Inodes may store whole seconds, so a write this soon after a time can seem to be before it.
-const CLOCK_MARGIN: Duration = Duration::from_secs(2);
+/// Inodes may store whole seconds, so a second write within this time may leave no trace.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
-/// Says that a snapshot has what a copy had at some time.
+/// Says that a snapshot has what a copy had in some state.
 #[derive(Clone)]
 pub(crate) struct Proof {
     restic: Arc<Restic>,
     snapshot: String,
+    content: Content,
+}
+
+/// Tells the states of one copy apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Content {
     generation: u64,
-    time: Timestamp,
+    fingerprint: u64,
 }
 
 /// By copy and volume. After a restart of orchd, a copy is uploaded again before it expires.
@@ -38,40 +43,43 @@ impl Volumes {
     }
 }
 
+impl Content {
+    async fn of(layout: &Layout, copy: &DiskCopy) -> Result<Self> {
+        let (layout, id) = (layout.clone(), copy.id.clone());
+        Ok(Self {
+            generation: copy.generation(),
+            fingerprint: on_disk(move || Ok(layout.fingerprint(&id))).await?,
+        })
+    }
+}
+
 impl Proof {
     /// Whether the copy is unchanged, and the repository still lists the snapshot.
     pub(crate) async fn holds(&self, layout: &Layout, copy: &DiskCopy) -> Result<bool> {
-        let (layout, id, time) = (layout.clone(), copy.id.clone(), self.time);
-        let is_written = on_disk(move || Ok(layout.is_written_since(&id, time))).await?;
-        Ok(copy.generation() == self.generation
-            && !is_written
+        Ok(Content::of(layout, copy).await? == self.content
             && self.restic.has_snapshot(&self.snapshot).await?)
     }
 }
 
 impl Worker {
     pub(crate) async fn archive(&self, archive: &Archive) -> Result<()> {
-        let (began, name) = (tokio::time::Instant::now(), &archive.volume);
-        let time = SystemTime::now().into();
         // No backup or restore waits for it.
         let _job = self.volumes.jobs.verifications.acquire().await?;
-        let repository = self.repository(&archive.secret)?;
-        let restic = Restic::open(&self.volumes.options, repository, IfMissing::Fail).await?;
+        let (name, repository) = (&archive.volume, self.repository(&archive.secret)?);
         let (layout, copy) = self.replaced_copy(archive).await?;
-        tokio::time::sleep_until(began + CLOCK_MARGIN).await;
+        let content = Content::of(&layout, &copy).await?;
+        let opening = Restic::open(&self.volumes.options, repository, IfMissing::Fail);
+        let restic = tokio::join!(opening, tokio::time::sleep(CLOCK_MARGIN)).0?;
 
         let upload = Upload {
             id: CopyId::from_random(rand::random()),
             stamp: Some(archive.stamp.clone()),
         };
-        let (host, timeline) = (
-            snapshots::host(archive.stamp.writer.id()),
-            copy.lineage.as_ref(),
-        );
+        let host = snapshots::host(archive.stamp.writer.id());
         let snapshot = NewSnapshot {
             tree: Tree::Volume(layout.directory_of(&copy.id)),
             host: host.clone(),
-            tags: upload.tags_of_replaced(archive, timeline.map(|it| &it.timeline)),
+            tags: upload.tags_of_replaced(archive, copy.lineage.as_ref().map(|it| &it.timeline)),
             time: archive.time,
             deletions: Deletions::Fail,
             parent: None,
@@ -82,11 +90,11 @@ impl Worker {
             .await
             .context("cannot read it back")?;
 
-        // An undo may have given the copy to tasks meanwhile.
+        // An undo may have given the copy to tasks meanwhile, or a move its directory to another.
         let (_, now) = self.replaced_copy(archive).await?;
         ensure!(
-            now.generation() == copy.generation(),
-            "tasks have used it again"
+            now.is_in_place == copy.is_in_place && Content::of(&layout, &now).await? == content,
+            "it has changed during the upload"
         );
         let tags = upload.receipt_tags(&BTreeMap::from([(name.clone(), bytes)]));
         let receipt = self.receipt(host, tags, archive.time).await?;
@@ -98,8 +106,7 @@ impl Worker {
         let proof = Proof {
             restic: Arc::new(restic),
             snapshot: snapshot.clone(),
-            generation: copy.generation(),
-            time,
+            content,
         };
         self.volumes.proofs().insert((copy.id, name.clone()), proof);
         let event = OperationEvent::Saved {

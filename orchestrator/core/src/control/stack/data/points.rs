@@ -54,9 +54,10 @@ pub fn snapshots_of_point(
 }
 
 fn is_at_hand(state: &State, name: &str, copy: &ReplacedCopy) -> bool {
-    state
-        .node(&copy.node)
-        .is_some_and(|node| node.provides_volumes())
+    !copy.is_outdated
+        && state
+            .node(&copy.node)
+            .is_some_and(|node| node.provides_volumes())
         && state.volume_by_name(name).is_some_and(|volume| {
             volume.kept_copy(&copy.id).is_some() || volume.current.iter().any(|it| it.id == copy.id)
         })

@@ -110,10 +110,7 @@ impl ProjectRestore {
         try_out(tx, |tx| set_specs(tx, &self.stack, &services.specs))?;
         let plan = planner::plan_restore(&stack.record, &services.started)?;
         let is_undo = self.order.source == RestoreSource::Undo;
-        let point = match &self.order.source {
-            RestoreSource::Kept(id) => stack.restore_point(id).cloned().map(Box::new),
-            RestoreSource::Backup { .. } | RestoreSource::Undo => None,
-        };
+        let point = self.point(&stack).cloned().map(Box::new);
         stack.version += 1;
         tx.put(stack);
         make_way(tx, &self.stack, &plan, &Graph::default()).map_err(|error| error.to_string())?;

@@ -20,7 +20,7 @@ use crate::objects::backups::ProjectStamp;
 use crate::objects::mount::Mount;
 use crate::objects::project_data::{DataInput, ReplacedDeployment, RestoreInput, RestorePoint};
 use crate::objects::stack::PlannedService;
-use crate::objects::{Operation, PlanInput, Service, ServiceSpec, StackPlan};
+use crate::objects::{Operation, PlanInput, Service, ServiceSpec, Stack, StackPlan};
 use crate::store::{State, Tx};
 use crate::volumes::volume_binding::describe_operation;
 use crate::volumes::volume_lifecycle::{project, replaced};
@@ -151,6 +151,7 @@ fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progres
         return Ok(false);
     }
     let mut stack = current_stack(tx, &stored.stack);
+    check_point(&stack, restore)?;
     let mut last = stack.last_restore.take().unwrap_or_default();
     if !last.is_holding && restore.is_undo {
         let mut undone = RestorePoint {
@@ -181,6 +182,23 @@ fn stage(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progres
     }
     tx.put(stack);
     Ok(true)
+}
+
+/// Fails if a command for one volume has changed the restore points during the download.
+fn check_point(stack: &Stack, restore: &RestoreInput) -> Result<(), String> {
+    let Some(wanted) = &restore.point else {
+        return Ok(());
+    };
+    let found = match restore.is_undo {
+        true => stack.last_restore.as_deref(),
+        false => stack.restore_points().find(|it| it.id() == wanted.id()),
+    };
+    if !found
+        .is_some_and(|it| it.id() == wanted.id() && it.intact_copies().eq(wanted.intact_copies()))
+    {
+        return Err("its restore points have changed meanwhile: run the command again".to_owned());
+    }
+    Ok(())
 }
 
 fn note_copies(state: &State, point: &mut RestorePoint, restore: &RestoreInput) {
@@ -244,7 +262,8 @@ fn install(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progr
     if planted::is(Fault::KeepOneRestorePoint) {
         stack.earlier_points.clear();
     }
-    if restore.is_undo {
+    let last = stack.last_restore.as_ref().and_then(|it| it.id());
+    if restore.is_undo || restore.point.as_ref().is_some_and(|it| it.id() == last) {
         stack.end_last_restore();
     } else if let Some(last) = &mut stack.last_restore {
         last.is_holding = false;

@@ -254,8 +254,8 @@ fn retention_leaves_no_part_of_a_checkpoint_whatever_the_rules_and_volumes() {
     let contents = shop.contents();
     let all = checkpoints(&shop.world.bench.state, SHOP, &contents);
     let all = all.iter().filter(|it| it.first().set().is_some());
-    // The last one with the dropped volume, and the two newest.
-    let expected = [(true, 4), (true, 3), (true, 3)];
+    // Those that were kept when the volume was dropped, and the two newest.
+    let expected = [(true, 4), (true, 4), (true, 3), (true, 3)];
     assert_eq!(
         Vec::from_iter(all.map(|it| (it.is_complete(), it.volumes().len()))),
         expected

@@ -181,13 +181,7 @@ fn restore_of_one_volume_is_a_restore_point_until_its_copy_is_adopted() {
     shop.back_up("safe");
     let before = shop.copies();
     let restore = |shop: &mut Shop| {
-        let request = RestoreRequest {
-            name: VOLUME.to_owned(),
-            ..RestoreRequest::default()
-        };
-        shop.world
-            .run(Command::Volume(VolumeCommand::Restore(request)))
-            .unwrap();
+        restore_volume(shop, VOLUME);
         shop.work(&[0, 1]);
         shop.report_disks();
     };
@@ -208,4 +202,53 @@ fn restore_of_one_volume_is_a_restore_point_until_its_copy_is_adopted() {
         current_stack(&shop.world.bench.state, SHOP).last_restore,
         None
     );
+}
+
+fn restore_volume(shop: &mut Shop, name: &str) {
+    let request = RestoreRequest {
+        name: name.to_owned(),
+        ..RestoreRequest::default()
+    };
+    shop.world
+        .run(Command::Volume(VolumeCommand::Restore(request)))
+        .unwrap();
+}
+
+#[test]
+fn undo_fails_and_changes_nothing_if_a_volume_is_restored_during_its_download() {
+    let mut shop = restored();
+    shop.work(&[0, 1]);
+    report(&mut shop, CopyEvent::InTheWay);
+    let id = shop.restore_from(RestoreSource::Undo).unwrap();
+    restore_volume(&mut shop, "shop_web.a");
+    shop.work(&[1]);
+    let before = shop.copies();
+    shop.work(&[0, 1]);
+    assert!(shop.world.plan(&id).has_failed());
+    assert_eq!(
+        (shop.copies(), shop.running().as_str()),
+        (before, "db web:v1")
+    );
+}
+
+#[test]
+fn restore_point_takes_the_snapshot_of_a_copy_that_tasks_have_had_again() {
+    let mut shop = restored();
+    shop.work(&[0, 1]);
+    let (name, node) = (VOLUME.to_owned(), shop.world.bench.node(0));
+    let adopt = VolumeCommand::Adopt {
+        name,
+        node,
+        copy: None,
+    };
+    shop.world.run(Command::Volume(adopt)).unwrap();
+    shop.work(&[0, 1]);
+    shop.restore_from(RestoreSource::Undo).unwrap();
+    let fetched = shop
+        .world
+        .bench
+        .state
+        .operations()
+        .flat_map(|it| it.volumes.clone());
+    assert_eq!(Vec::from_iter(fetched), [VOLUME, "shop_db.c1"]);
 }

@@ -226,6 +226,27 @@ fn repeated_restore_starts_the_project_and_its_undo_returns_to_before_the_first(
 }
 
 #[test]
+fn return_to_the_point_of_a_failed_restore_ends_that_point() {
+    let mut shop = after_bad_deployment();
+    let before = shop.copies();
+    fail_installation(&mut shop, false);
+    shop.report_disks();
+    let point = |shop: &Shop| {
+        shop.world
+            .bench
+            .state
+            .stack_by_name(SHOP)
+            .unwrap()
+            .last_restore
+            .clone()
+    };
+    let source = RestoreSource::Kept(point(&shop).unwrap().id().unwrap().to_string());
+    let id = shop.restore_from(source).unwrap();
+    shop.finish(&id);
+    assert_eq!((shop.copies(), point(&shop)), (before, None));
+}
+
+#[test]
 fn node_that_fails_before_the_commit_leaves_all_volumes_as_they_were() {
     let mut shop = after_bad_deployment();
     let before = shop.copies();
