@@ -95,7 +95,8 @@ fn orders_survive_a_restore_its_undo_after_down_and_the_loss_of_the_cluster() ->
             let repository = shop.add_repository()?;
             // The cluster's backup is older than the project.
             shop.run(&format!(
-            "printf 'RESTIC_REPOSITORY={repository}.swarm\\nRESTIC_PASSWORD=own' >{repository}.env
+                "echo RESTIC_REPOSITORY={repository}.swarm >{repository}.env
+            echo RESTIC_PASSWORD=own >>{repository}.env
             orchctl swarm backup-schedule set --repository-file {repository}.env --schedule @yearly
             orchctl swarm backup-schedule rm
             orchctl compose up --wait
@@ -104,7 +105,7 @@ fn orders_survive_a_restore_its_undo_after_down_and_the_loss_of_the_cluster() ->
             {END_SELLING}
             {BEGIN_SELLING}
             {END_SELLING}"
-        ))?;
+            ))?;
             let all = shop.orders()?;
             ensure!(all.files == all.rows && all.rows == all.keys, "{all:?}");
 
@@ -168,9 +169,9 @@ fn uploaded_copies_give_way_to_a_backup_and_stay_within_reach_of_undo() -> Resul
         }
         attic.await_uploads()?;
         attic.run("orchctl compose backup")?;
-        let copies = attic
-            .run("echo $(orchctl volume inspect boxes | grep -c UnusedSince.:..2) left || :")?;
-        contains(&copies, &["0 left"])?;
+        let copies =
+            attic.run("echo $(orchctl volume inspect --format '{{len .Copies}}' boxes) copy")?;
+        contains(&copies, &["1 copy"])?;
 
         for text in ["second", "first"] {
             attic.run("orchctl compose restore --undo --yes")?;

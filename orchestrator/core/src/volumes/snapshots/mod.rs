@@ -5,13 +5,14 @@
 //! | `tags` | how snapshots are tagged, and which ones are complete |
 //! | `catalog` | the snapshots of a repository, and those that could not be read |
 //! | `checkpoints` | the snapshots of a project that belong together |
-//! | `choice` | the snapshot that a restore takes |
+//! | `choice`, `relation` | the snapshot that a restore takes; who has made one |
 //! | `together` | the snapshots of volumes that were saved at one instant |
 //! | `retention` | the snapshots that are deleted |
 
 mod catalog;
 mod checkpoints;
 mod choice;
+mod relation;
 mod retention;
 mod tags;
 #[cfg(test)]
@@ -20,7 +21,8 @@ mod together;
 
 pub use catalog::Catalog;
 pub use checkpoints::Checkpoint;
-pub use choice::{Chosen, NoChoice, Relation, Viewpoint};
+pub use choice::{Chosen, NoChoice, Viewpoint};
+pub use relation::Relation;
 pub use retention::{Retention, Rules, kept_in_order, merge_rules, recent_by_command};
 pub use tags::{
     FLAWED, Listed, RECEIPT, SnapshotTimeline, Upload, VolumeSnapshot, host, volume_tag,

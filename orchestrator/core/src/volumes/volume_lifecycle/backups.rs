@@ -168,7 +168,7 @@ pub(super) fn begin_backup(tx: &mut Tx<'_>, id: CopyId, order: Order<'_>) -> Res
     Ok(())
 }
 
-/// What any service of a project keeps. All its volumes apply that, and so keep the same checkpoints.
+/// What any service of a project keeps. By these rules, all its volumes keep the same checkpoints.
 fn checkpoint_rules(state: &State, stack: &str) -> Rules {
     let services = state.stack_services(stack);
     let with_data = services.filter(|it| state.volumes_of(&it.id).next().is_some());

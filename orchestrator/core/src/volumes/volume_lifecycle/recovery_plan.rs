@@ -197,6 +197,26 @@ fn taken_at(state: &State, snapshot: &VolumeSnapshot) -> Timestamp {
         .map_or(snapshot.time, |last| last.taken_at)
 }
 
+/// The snapshot that a restore would take, or else the best one of a doubtful choice.
+fn snapshot_to_offer<'a>(
+    state: &State,
+    repositories: &'a [Contents],
+    name: &str,
+    writer: Option<&ClusterId>,
+) -> Option<(&'a Contents, &'a VolumeSnapshot)> {
+    if let Ok(pick) = defaults::pick(state, repositories, name, writer) {
+        return Some((pick.contents, pick.chosen.snapshot));
+    }
+    let viewpoint = defaults::viewpoint(state, name);
+    repositories.iter().find_map(|contents| {
+        let catalog = &contents.catalog;
+        Some((
+            contents,
+            viewpoint.best(catalog).or(catalog.of(name).last())?,
+        ))
+    })
+}
+
 /// Why a volume without a record is not brought back.
 fn reason_to_skip(
     state: &State,
@@ -205,16 +225,7 @@ fn reason_to_skip(
     writer: Option<&ClusterId>,
 ) -> Option<Skipped> {
     let viewpoint = defaults::viewpoint(state, name);
-    let (contents, snapshot) = match defaults::pick(state, repositories, name, writer) {
-        Ok(pick) => (pick.contents, pick.chosen.snapshot),
-        Err(_) => repositories.iter().find_map(|contents| {
-            let catalog = &contents.catalog;
-            Some((
-                contents,
-                viewpoint.best(catalog).or(catalog.of(name).last())?,
-            ))
-        })?,
-    };
+    let (contents, snapshot) = snapshot_to_offer(state, repositories, name, writer)?;
     let is_wanted = writer.is_some() && snapshot.writer() == writer;
     let is_strange = matches!(
         viewpoint.relation(snapshot),

@@ -1,4 +1,4 @@
-//! Finds the data of a restore point, on the nodes or in the repository, and makes it current again.
+//! Finds the data of a restore point, on the nodes or in the repository, and returns to it.
 
 use std::collections::BTreeMap;
 

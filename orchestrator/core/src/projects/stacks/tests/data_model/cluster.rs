@@ -317,7 +317,7 @@ impl Cluster {
         self.finish(&id);
     }
 
-    /// Deploys a branch, and returns what its tasks see. They then write, and the branch is removed.
+    /// Deploys a branch, and returns what its tasks see. They write before it is removed.
     pub(super) fn branch(&mut self, source: &str) -> Data {
         let world = &mut self.shop.world;
         let network = network_spec(&format!("{BRANCH}_default"), None);
