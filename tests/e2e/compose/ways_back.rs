@@ -11,11 +11,13 @@ use crate::support::harness::{in_lab_with, in_swarm};
 use crate::volumes::Operator;
 
 /// Takes orders until there are 30 more than before, and goes on in the background.
-const BEGIN_SELLING: &str = r#"orchctl compose exec -T app sh -c 'echo $(($(ls /uploads | wc -l) + 30)) >/tmp/goal'
+const BEGIN_SELLING: &str = r#"orchctl compose exec -T app sh -c \
+        'echo $(($(ls /uploads | wc -l) + 30)) >/tmp/goal'
     orchctl compose exec -d app sh -c 'eval "$SELL"'
     orchctl compose exec -T app sh -c \
         'until [ $(ls /uploads | wc -l) -ge $(cat /tmp/goal) ]; do sleep 0.1; done'"#;
-const END_SELLING: &str = "orchctl compose exec -T app sh -c 'touch /tmp/stop; while [ -e /tmp/stop ]; do sleep 0.1; done'";
+const END_SELLING: &str = "orchctl compose exec -T app sh -c 'touch /tmp/stop
+    while [ -e /tmp/stop ]; do sleep 0.1; done'";
 const COUNT: &str = "echo $(orchctl compose exec -T app sh -c 'ls /uploads | wc -l') \
     $(orchctl compose exec -T app psql -Atc 'select count(*) from orders') \
     $(orchctl compose exec -T cache redis-cli dbsize)";
@@ -97,7 +99,8 @@ fn orders_survive_a_restore_its_undo_after_down_and_the_loss_of_the_cluster() ->
             shop.run(&format!(
                 "echo RESTIC_REPOSITORY={repository}.swarm >{repository}.env
             echo RESTIC_PASSWORD=own >>{repository}.env
-            orchctl swarm backup-schedule set --repository-file {repository}.env --schedule @yearly
+            orchctl swarm backup-schedule set --schedule @yearly \
+                --repository-file {repository}.env
             orchctl swarm backup-schedule rm
             orchctl compose up --wait
             {BEGIN_SELLING}
@@ -118,7 +121,7 @@ fn orders_survive_a_restore_its_undo_after_down_and_the_loss_of_the_cluster() ->
                 "{saved:?}"
             );
 
-            // The replaced copies of PostgreSQL and Redis are in volumes that no task mounts any more.
+            // After `down`, no task mounts the volumes with the replaced rows and keys.
             shop.await_uploads()?;
             shop.run("orchctl compose down; orchctl compose up --wait")?;
             shop.run("orchctl compose restore --undo --yes")?;
