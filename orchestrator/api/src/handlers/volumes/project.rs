@@ -158,8 +158,9 @@ async fn list(
         .restore_points()
         .filter_map(|it| point_row(&state, it));
     let mut rows = Vec::from_iter(kept);
+    let on_nodes = BTreeSet::from_iter(rows.iter().map(|(_, row)| row.id.clone()));
     for checkpoint in &checkpoints {
-        if rows.iter().all(|(_, row)| row.id != checkpoint.id) {
+        if !on_nodes.contains(checkpoint.id) {
             rows.push((checkpoint.time(), checkpoint_row(&state, checkpoint)));
         }
     }
@@ -215,7 +216,10 @@ async fn remove(
             .map(drop)
     };
     let vanished = data::vanished(&state, &stack, &checkpoints);
-    if let Some((id, _)) = vanished.into_iter().find(|(own, _)| own.as_str() == id) {
+    // One repository does not show that the others lack it.
+    if params.text("repository").is_empty()
+        && let Some((id, _)) = vanished.into_iter().find(|(own, _)| own.as_str() == id)
+    {
         return release(id).await;
     }
     let Some(found) = checkpoints.iter().find(|found| found.id == id) else {

@@ -6,15 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{CopyId, NodeId};
 use crate::control::ControlError;
-use crate::volumes::volume_lifecycle::kept::{companions, is_adopted, replaced_by_restore};
-
 use crate::objects::operation::Request;
 use crate::objects::options::volumes::{POLICY, Policy};
 use crate::objects::volume::Fate;
 use crate::objects::{Node, ServiceSpec, Volume};
 use crate::store::{State, Tx};
-
 use crate::volumes::volume_binding::{self, Group};
+use crate::volumes::volume_lifecycle::kept::{companions, is_adopted, replaced_by_restore};
 use crate::volumes::volume_lifecycle::{self, Initiator, RestoreRequest, Source, Switch, clones};
 
 /// The longest name that a directory can have.
@@ -235,8 +233,11 @@ fn remove_old_copies(tx: &mut Tx<'_>, name: &str) -> Result<(), ControlError> {
 pub fn check_volume_removal(state: &State, name: &str) -> Result<(), ControlError> {
     let record = state.volume_by_name(name);
     let operation = record.and_then(|volume| state.operation(volume.operation.as_ref()?));
-    let record = record.filter(|_| operation.is_some_and(|it| !it.is_unrequested_backup()));
-    let busy = record.and_then(|volume| volume_lifecycle::busy(state, volume));
+    let busy = if operation.is_some_and(|operation| operation.is_unrequested_backup()) {
+        None
+    } else {
+        record.and_then(|volume| volume_lifecycle::busy(state, volume))
+    };
     let users = volume_lifecycle::users_by_volume(state, [name]).remove(name);
     let users = users.map(|users| Vec::from_iter(users).join(", "));
     let in_use = users.map(|users| format!("volume {name} is in use by {users}"));

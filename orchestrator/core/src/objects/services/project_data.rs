@@ -77,7 +77,7 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    /// It is also that of the checkpoint which its snapshots form.
+    /// Its ID, which the checkpoint of its snapshots has too.
     pub fn id(&self) -> Option<&PlanId> {
         Some(&self.stamp.as_ref()?.project.as_ref()?.set.as_ref()?.id)
     }

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use orch_project::labels::is_same_anonymous;
+
 use super::catalog::Catalog;
 use super::checkpoints::Checkpoint;
 use super::tags::{VolumeSnapshot, utc};
@@ -11,7 +13,6 @@ use crate::base::ids::{ClusterId, CopyId};
 use crate::base::time::Timestamp;
 use crate::objects::Volume;
 use crate::objects::backups::Purpose;
-use orch_project::labels::is_same_anonymous;
 
 /// The number of snapshots to keep, by restic's name of the period.
 pub type Rules = BTreeMap<String, u32>;
@@ -205,7 +206,7 @@ impl<'a> Checkpoints<'a> {
     }
 
     /// The IDs of those that stay: by the rules, for the last snapshot of a timeline, or for a
-    /// volume that the project no longer saves, and whose rules nobody knows any more.
+    /// volume that the project no longer saves, and whose rules are therefore unknown.
     fn kept(&self, rules: &Rules) -> BTreeSet<&'a str> {
         let times = Vec::from_iter(self.all.iter().map(|it| it.first().time));
         let mut positions = kept_in_order(rules, &times);

@@ -30,18 +30,20 @@ pub(super) fn follow(tx: &mut Tx<'_>, name: &String, alarm: &mut Alarm) {
         && !tx.is_rehearsal()
         && !volume.is_unverified
         && tx.operations_of(name).all(|it| it.archive().is_none());
-    let Some(repository) = repository(tx, &volume).filter(|_| may_begin) else {
+    if !may_begin {
+        return;
+    }
+    let Some(repository) = repository(tx, &volume) else {
         return;
     };
     let now = tx.now();
     for old in volume.old_copies.iter().filter(|old| awaits_upload(old)) {
-        let Some(replaced) = old
-            .replaced
-            .as_ref()
-            .filter(|_| is_set_aside(tx, name, old))
-        else {
+        let Some(replaced) = &old.replaced else {
             continue;
         };
+        if !is_set_aside(tx, name, old) {
+            continue;
+        }
         let delay = operations::retry_delay(replaced.failures);
         if replaced.failures > 0 && !alarm.has_elapsed(replaced.failed_at, delay, now) {
             continue;

@@ -101,8 +101,12 @@ fn install_restored(tx: &mut Tx<'_>, operation: &Operation, restore: &Restore, c
         let copy = copy
             .clone()
             .beginning(operation.id.clone(), Origin::Restored { snapshot }, now);
-        let lost = tx.volume(name).filter(|_| by == Initiator::Lease);
-        let loss = lost.and_then(|volume| eligibility::loss(volume, now));
+        let loss = if by == Initiator::Lease {
+            tx.volume(name)
+                .and_then(|volume| eligibility::loss(volume, now))
+        } else {
+            None
+        };
         replace(tx, name, Some(copy), &by);
         change(tx, name, |state, volume| {
             volume.loss = loss;

@@ -1,7 +1,6 @@
 //! Backups and restores: gets a consistent view of the volumes, and hands it to restic.
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 

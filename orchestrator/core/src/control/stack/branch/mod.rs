@@ -186,7 +186,9 @@ pub fn check_data_source(
             "project {name} is deployed with its own data, and --data-from replaces none: name a \
              new project with -p"
         )
-    } else if let Some(volume) = own_data(state, stack).filter(|_| branch.is_none()) {
+    } else if branch.is_none()
+        && let Some(volume) = own_data(state, stack)
+    {
         format!(
             "project {name} has its own data in {volume}, and --data-from replaces none: name a \
              new project with -p"

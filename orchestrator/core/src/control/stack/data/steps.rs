@@ -14,7 +14,6 @@ use crate::base::ids::CopyId;
 use crate::base::planted::{self, Fault};
 use crate::control::stack::record::without_driver;
 use crate::control::stack::{changes, current_stack, history, restored};
-
 use crate::control::{Actor, update_service};
 use crate::objects::backups::ProjectStamp;
 use crate::objects::mount::Mount;
@@ -267,9 +266,10 @@ fn install(tx: &mut Tx<'_>, stored: &StackPlan, restore: &RestoreInput) -> Progr
         stack.end_last_restore();
     } else if let Some(last) = &mut stack.last_restore {
         last.is_holding = false;
+        replaced::order_upload(tx, last);
     }
-
-    for point in stack.restore_points() {
+    // Only those of undos. Another earlier point may be from 0.6.0, whose copies never expire.
+    for point in stack.earlier_points.iter().filter(|point| point.is_undone) {
         replaced::order_upload(tx, point);
     }
     tx.put(stack);

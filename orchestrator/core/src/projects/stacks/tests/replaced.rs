@@ -8,6 +8,7 @@ use crate::control::VolumeCommand;
 use crate::control::stack::current_stack;
 use crate::control::stack::data::Moment;
 use crate::monitoring::problems;
+use crate::objects::Volume;
 use crate::objects::node::NodeState;
 use crate::objects::operation::{CopyEvent, OperationEvent, RestoreRequest, VolumeReport};
 use crate::objects::volume::OldCopy;
@@ -49,6 +50,17 @@ fn report(shop: &mut Shop, event: CopyEvent) {
     shop.world
         .bench
         .change(|tx| volume_lifecycle::report(tx, &old.place.node, reports));
+}
+
+/// Returns one volume to the copy that its last restore has replaced.
+fn adopt(shop: &mut Shop) {
+    let (name, node) = (VOLUME.to_owned(), shop.world.bench.node(0));
+    let adopt = VolumeCommand::Adopt {
+        name,
+        node,
+        copy: None,
+    };
+    shop.world.run(Command::Volume(adopt)).unwrap();
 }
 
 fn has_failed_backup(shop: &Shop) -> bool {
@@ -191,13 +203,7 @@ fn restore_of_one_volume_is_a_restore_point_until_its_copy_is_adopted() {
     assert_eq!(shop.copies(), before);
 
     restore(&mut shop);
-    let (name, node) = (VOLUME.to_owned(), shop.world.bench.node(0));
-    let adopt = VolumeCommand::Adopt {
-        name,
-        node,
-        copy: None,
-    };
-    shop.world.run(Command::Volume(adopt)).unwrap();
+    adopt(&mut shop);
     assert_eq!(
         current_stack(&shop.world.bench.state, SHOP).last_restore,
         None
@@ -235,13 +241,7 @@ fn undo_fails_and_changes_nothing_if_a_volume_is_restored_during_its_download() 
 fn restore_point_takes_the_snapshot_of_a_copy_that_tasks_have_had_again() {
     let mut shop = restored();
     shop.work(&[0, 1]);
-    let (name, node) = (VOLUME.to_owned(), shop.world.bench.node(0));
-    let adopt = VolumeCommand::Adopt {
-        name,
-        node,
-        copy: None,
-    };
-    shop.world.run(Command::Volume(adopt)).unwrap();
+    adopt(&mut shop);
     shop.work(&[0, 1]);
     shop.restore_from(RestoreSource::Undo).unwrap();
     let fetched = shop
@@ -251,4 +251,21 @@ fn restore_point_takes_the_snapshot_of_a_copy_that_tasks_have_had_again() {
         .operations()
         .flat_map(|it| it.volumes.clone());
     assert_eq!(Vec::from_iter(fetched), [VOLUME, "shop_db.c1"]);
+}
+
+#[test]
+fn copies_that_an_earlier_release_has_replaced_outlast_a_later_restore() {
+    let mut shop = restored();
+    shop.world.bench.change(|tx| {
+        for mut volume in Vec::from_iter(tx.volumes().map(|volume| Volume::clone(volume))) {
+            volume.old_copies[0].replaced = None;
+            tx.put(volume);
+        }
+    });
+    let before = old_copies(&shop);
+    let id = shop.begin_restore("safe", false).unwrap();
+    shop.finish(&id);
+    shop.report_disks();
+    pass_days(&mut shop, 2);
+    assert_eq!(old_copies(&shop), before);
 }
