@@ -86,11 +86,17 @@ fn unused_volume_survives_a_prune_and_gets_no_second_writer() -> Result<()> {
             "docker -H unix://{}",
             manager.socket(Daemon::Orchd).display()
         );
+        // The engine's prune fails on a container that is being removed (moby/moby#52012).
+        let await_removal = || {
+            let count = format!("echo \"[$({docker} ps -aq --filter name=^db.1 | wc -l)]\"");
+            operator.will_say(&count, &["[0]"])
+        };
         operator.run(
             "orchctl service create -q --name db --init --mount src=db,dst=/data \
              busybox:1.35 sleep 1d
              orchctl exec db.1 sh -c 'echo kept >/data/rows'; orchctl service scale db=0",
         )?;
+        await_removal()?;
         prune(operator, manager, "db")?;
         import_images(manager)?;
         operator.says(&format!("! {proxied} volume rm db"), &["a service mounts"])?;
@@ -102,6 +108,7 @@ fn unused_volume_survives_a_prune_and_gets_no_second_writer() -> Result<()> {
         operator.run(&format!("{docker} rm -f old"))?;
         operator.will_say("orchctl exec db.1 cat /data/rows", &["kept"])?;
         operator.run("orchctl service rm db")?;
+        await_removal()?;
         prune(operator, manager, "db")?;
         operator.run(&format!("{proxied} volume rm db"))?;
         operator.says("! orchctl volume inspect db", &["not found"])?;
