@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::Names;
+use crate::data::SnapshotAddress;
 
 /// The names of the directories into which package managers and compilers write. A branch has its
 /// own, like its code.
@@ -39,6 +40,19 @@ pub struct Branch {
     pub egress: Egress,
     /// The volumes that were copied, or are being copied, each with the ID of that operation.
     pub copies: BTreeMap<String, String>,
+    /// The checkpoint that its source names. Volumes that are added later come from it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<SourceCheckpoint>,
+}
+
+/// What `STACK@NAME` stands for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SourceCheckpoint {
+    /// One for each of its volumes.
+    pub snapshots: Vec<SnapshotAddress>,
+    /// Whether it has all the data that it was meant to save.
+    pub is_complete: bool,
 }
 
 /// The value of `--data-from`.
@@ -70,6 +84,9 @@ pub enum Egress {
 pub struct BranchRequest {
     /// `None` turns a branch into an ordinary project.
     pub source: Option<DataSource>,
+    /// Required if the source names a checkpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<SourceCheckpoint>,
     /// See [`Branch::egress`].
     pub egress: Egress,
     /// The services whose volumes start empty.

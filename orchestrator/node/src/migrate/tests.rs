@@ -113,7 +113,6 @@ fn later_assignments_lose_only_the_restores_without_a_writer() {
 fn restore(id: CopyId, worker: &NodeId, writer: Option<Writer>) -> Operation {
     let choice = SnapshotChoice {
         since: None,
-        checkpoint: None,
         secret: FileId::from_random(1),
         volume: "db".to_owned(),
         id: None,

@@ -44,6 +44,7 @@ pub(super) const ROUTES: &[Route] = &[
     view("GET /orch/stacks/{name}/history", "stack.history", "Deployment").of(Stack),
     change("POST /orch/stacks/{name}/rollback", Deployer, "stack.rollback").of(Stack),
     read("GET /orch/stacks/{name}/data-source", Deployer, "stack.check").of(Stack),
+    read("GET /orch/stacks/{name}/data-source/checkpoint", Deployer, "stack.check").of(Stack),
     read("POST /orch/stacks/{name}/preview", Deployer, "stack.check").of(Stack),
     change("POST /orch/stacks/{name}/plans", Deployer, "stack.plan").of(Stack),
     read("GET /orch/stacks/{name}/plans/{id}", Deployer, "stack.inspect").of(Stack),

@@ -26,6 +26,7 @@ use orchd_cluster::rpc::control::Control;
 pub use claims::switches;
 pub use here::{inventory, node_routes, remove_for_docker, remove_here};
 pub use paused::hold_exec;
+pub use project::source_checkpoint;
 pub use removal::obstacles_to_removal;
 
 use self::here::{node_path, not_found};

@@ -21,6 +21,7 @@ use orch_core::objects::project_data::RestorePoint;
 use orch_core::store::State as Store;
 use orch_core::volumes::snapshots::{Checkpoint, Relation, VolumeSnapshot};
 use orch_core::volumes::volume_lifecycle::defaults::{is_given_up, viewpoint};
+use orch_project::branch::SourceCheckpoint;
 use orch_project::data::{RestoreOrder, RestoreSource};
 use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
@@ -81,6 +82,18 @@ fn require_all(mut readings: Readings) -> Result<Readings, ApiError> {
         Some((_, error)) => Err(ApiError::unavailable(error)),
         None => Ok(readings),
     }
+}
+
+/// Finds the checkpoint that a branch starts from.
+pub async fn source_checkpoint(
+    api: &Api,
+    manager: &Control,
+    stack: &str,
+    name: &str,
+) -> Result<SourceCheckpoint, ApiError> {
+    let readings = require_all(read(api, manager, stack, "").await)?;
+    data::source_checkpoint(&manager.state(), stack, &readings.repositories, name)
+        .map_err(|why| ApiError::bad_request(format!("cannot copy the data of {stack}: {why}")))
 }
 
 fn saved_deployment(stamp: &DeploymentStamp) -> SavedDeployment {
@@ -236,7 +249,7 @@ async fn remove(
     }
     let mut rest = found.snapshots.clone();
     for contents in &readings.repositories {
-        let doomed = rest.extract_if(.., |it| contents.catalog.of(&it.volume).contains(it));
+        let doomed = rest.extract_if(.., |it| contents.has(it));
         let doomed = Vec::from_iter(doomed);
         forget(&api, &readings, contents, &doomed).await?;
     }

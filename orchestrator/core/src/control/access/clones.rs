@@ -1,10 +1,12 @@
 //! Who may copy whose data. A copy reads everything, and pauses its source.
 
+use orch_project::data::SnapshotAddress;
 use orch_project::record::OwnedVolume;
 
 use super::stack::Deployer;
 use super::verdict::{Verdict, needs_grant, refuse_if};
 use crate::objects::ownership::is_named_after;
+use crate::volumes::volume_lifecycle::default_repository;
 
 impl Deployer<'_> {
     pub(super) fn check_data_source(&self, stack: &str) -> Verdict {
@@ -36,6 +38,15 @@ impl Deployer<'_> {
             ),
         )?;
         self.check_backup(source, None)
+    }
+
+    pub(super) fn check_snapshot(&self, snapshot: &SnapshotAddress) -> Verdict {
+        let record = self.state.volume(&snapshot.volume);
+        let usual = record.and_then(|volume| default_repository(self.state, volume));
+        if usual.as_ref() == Some(&snapshot.repository) {
+            return Ok(());
+        }
+        self.check_repository("Branch.Checkpoint", &snapshot.repository)
     }
 
     /// A grant does not reach the external volumes that its stack mounts.

@@ -15,6 +15,7 @@ mod stack;
 mod tests;
 mod verdict;
 
+use orch_project::data::SnapshotAddress;
 use serde::{Deserialize, Serialize};
 
 pub use service::drop_short_aliases;
@@ -206,6 +207,11 @@ impl Actor {
     /// Fails unless the caller may fill the volume `name` with the data of `source`.
     pub fn authorize_clone(&self, state: &State, source: &String, name: &str) -> Verdict {
         self.as_deployer(state, |deployer| deployer.check_clone(source, name))
+    }
+
+    /// Fails unless the caller may have a node read the repository of a snapshot that it may copy.
+    pub fn authorize_snapshot(&self, state: &State, snapshot: &SnapshotAddress) -> Verdict {
+        self.as_deployer(state, |deployer| deployer.check_snapshot(snapshot))
     }
 
     /// Whether an image or an archive is among those that the caller may list.

@@ -158,7 +158,7 @@ impl<'a> Deployer<'a> {
 
     /// Nodes run restic as root with the settings in the repository's secret, so the deployer must
     /// not be able to write it.
-    fn check_repository(&self, field: &str, secret: &str) -> Verdict {
+    pub(super) fn check_repository(&self, field: &str, secret: &str) -> Verdict {
         let file = self.state.file_by_name(FileKind::Secret, secret);
         let is_writable = file.is_none_or(|file| self.scope.has_stack(stack_of(&file.spec.labels)))
             && self.in_any_stack(secret, |stack| stack.check_name("", secret));

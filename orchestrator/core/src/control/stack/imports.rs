@@ -10,6 +10,7 @@ use crate::objects::ServiceSpec;
 use crate::objects::mount::Mount;
 use crate::store::{State, Tx};
 use crate::tasks::orchestrate::service_view;
+use crate::volumes::volume_lifecycle::{Source, Switch, withdraw_unrequested_backups};
 
 /// Records the imports that a request begins and ends.
 pub(super) fn apply(tx: &mut Tx<'_>, submission: &Submission) -> Result<(), ControlError> {
@@ -36,6 +37,10 @@ pub(super) fn apply(tx: &mut Tx<'_>, submission: &Submission) -> Result<(), Cont
         let actor = submission.actor.current(tx, tx.now())?;
         actor.authorize_volume(tx, name, volume)?;
         check_unused(tx, volume)?;
+        withdraw_unrequested_backups(tx, volume);
+        Switch::by_user(tx, Source::Upload(volume.clone())).map_err(|reason| {
+            ControlError::FailedPrecondition(format!("cannot import into {volume}: {reason}"))
+        })?;
         stack.record.imports.insert(volume.clone(), job.clone());
     }
     store(tx, stack);

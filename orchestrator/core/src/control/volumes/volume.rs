@@ -11,6 +11,7 @@ use crate::objects::{Node, Service, ServiceSpec, SlotId, Task, VolumeClaim};
 use crate::store::{State, Tx};
 use crate::tasks::orchestrate::{self, cron};
 use crate::tasks::schedule;
+use crate::volumes::volume_lifecycle::{Source, Switch};
 
 /// A service, and its claims in one slot or in all.
 fn find(
@@ -77,16 +78,9 @@ pub fn revert_volumes(
             node.name()
         )));
     }
-    // A host that has left and joined again is another node, with the same volumes.
-    claims.retain(|claim| {
-        let has_name = claim
-            .earlier
-            .iter()
-            .any(|earlier| earlier.copy.hostname == node.name());
-        claim.has_left(&node.id) || (has_name && node.has_volume(&claim.key.volume))
-    });
+    claims.retain(|claim| claim.has_copy_on(&node));
     if !claims.is_empty() {
-        revert_group(tx, &service, &node);
+        revert_group(tx, &service, &node)?;
     }
     let mut nodes = schedule::explain(&tx.usage(), &service, tx.now()).into_iter();
     let obstacles = nodes.find(|of| of.node == node.id).map(|of| of.obstacles);
@@ -102,11 +96,7 @@ pub fn revert_volumes(
         let message = format!("cannot return {name}.{slot} to node {node}: {refusal}");
         return Err(ControlError::FailedPrecondition(message));
     }
-    for mut claim in claims {
-        claim.switch_to(&node);
-        claim.accept();
-        tx.put(claim);
-    }
+    switch_claims(tx, claims, &node)?;
     if tx.group_of(&service).next().is_none() {
         orchestrate::restart_slot(tx, &service, &SlotId::Number(slot));
     }
@@ -114,18 +104,12 @@ pub fn revert_volumes(
 }
 
 /// Returns a service's placement group, if it has one, to `node`: its tasks cannot part.
-fn revert_group(tx: &mut Tx<'_>, service: &Service, node: &Node) {
+fn revert_group(tx: &mut Tx<'_>, service: &Service, node: &Node) -> Result<(), ControlError> {
     for member in Vec::from_iter(tx.group_of(service).cloned()) {
         let claims = tx.claims_of(&member.spec.name, 0..=u64::MAX);
         let claims = claims.filter(|claim| !claim.key.is_host_path());
-        for mut claim in Vec::from_iter(claims.map(|claim| VolumeClaim::clone(claim))) {
-            let has_left = claim.has_left(&node.id);
-            claim.switch_to(node);
-            if has_left {
-                claim.accept();
-            }
-            tx.put(claim);
-        }
+        let claims = Vec::from_iter(claims.map(|claim| VolumeClaim::clone(claim)));
+        switch_claims(tx, claims, node)?;
         let slots = tx
             .tasks_of(Some(&member.id))
             .filter_map(|task| task.slot().cloned());
@@ -133,6 +117,16 @@ fn revert_group(tx: &mut Tx<'_>, service: &Service, node: &Node) {
             orchestrate::restart_slot(tx, &member, &slot);
         }
     }
+    Ok(())
+}
+
+fn switch_claims(
+    tx: &mut Tx<'_>,
+    claims: Vec<VolumeClaim>,
+    node: &Node,
+) -> Result<(), ControlError> {
+    let on = node.id.clone();
+    Switch::by_user(tx, Source::Claimed { claims, on }).map_err(ControlError::FailedPrecondition)
 }
 
 /// A warning if the old and the new task of an update or a rollback would write to the same data.

@@ -13,7 +13,7 @@ use crate::objects::{Node, ServiceSpec, Volume};
 use crate::store::{State, Tx};
 use crate::volumes::volume_binding::{self, Group};
 use crate::volumes::volume_lifecycle::kept::{companions, is_adopted, replaced_by_restore};
-use crate::volumes::volume_lifecycle::{self, Initiator, RestoreRequest, Source, Switch, clones};
+use crate::volumes::volume_lifecycle::{self, RestoreRequest, Source, Switch, clones};
 
 /// The longest name that a directory can have.
 const MAX_NAME_LEN: usize = 255;
@@ -191,10 +191,7 @@ fn adopt(
 }
 
 fn switch(tx: &mut Tx<'_>, source: Source) -> Result<(), ControlError> {
-    let (by, id) = (Initiator::User, CopyId::from_random(tx.random()));
-    Switch { by, source }
-        .begin(tx, id)
-        .map_err(ControlError::FailedPrecondition)
+    Switch::by_user(tx, source).map_err(ControlError::FailedPrecondition)
 }
 
 /// A volume that tasks can use is not given up: a mistyped name would empty a database.

@@ -85,6 +85,14 @@ impl VolumeClaim {
             .any(|earlier| earlier.copy.node == *node)
     }
 
+    /// Whether it has left a copy on a node. A host that has left and joined again is another node,
+    /// with the same volumes.
+    pub fn has_copy_on(&self, node: &Node) -> bool {
+        let mut earlier = self.earlier.iter();
+        let has_name = earlier.any(|earlier| earlier.copy.hostname == node.name());
+        self.has_left(&node.id) || (has_name && node.has_volume(&self.key.volume))
+    }
+
     /// Makes the copy on `node` the current one.
     pub fn switch_to(&mut self, node: &Node) {
         let copy = std::mem::replace(&mut self.current, VolumeCopy::on(node));

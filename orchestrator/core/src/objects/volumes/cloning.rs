@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use orch_project::data::SnapshotAddress;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::CopyId;
@@ -19,9 +20,9 @@ pub struct CloneOrder {
     pub source: String,
     /// Whether the source's default backup is restored instead.
     pub is_from_backup: bool,
-    /// Set if that is the backup in a checkpoint.
+    /// Set if it is the snapshot in a checkpoint, and not the default one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub checkpoint: Option<CheckpointName>,
+    pub snapshot: Option<SnapshotAddress>,
     /// The labels of a project's mount. `None` for `volume clone`, whose copy has no owner.
     pub labels: Option<Labels>,
     /// Why it has failed. Only a user's command repeats it.
@@ -35,13 +36,4 @@ pub struct Cloning {
     pub targets: BTreeMap<String, String>,
     /// How long the containers of the sources may be frozen.
     pub max_pause: Duration,
-}
-
-/// A checkpoint as a user names it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckpointName {
-    /// Its project.
-    pub stack: String,
-    /// Its name or ID.
-    pub name: String,
 }

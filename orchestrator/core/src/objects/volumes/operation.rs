@@ -20,7 +20,7 @@ pub use super::report::{CopyEvent, Fetched, OperationEvent, Phase, Progress, Vol
 use crate::base::ids::{ClusterId, CopyId, FileId, NodeId, PlanId, TaskId};
 use crate::objects::Meta;
 use crate::objects::backups::{Anchor, BackupSet, Purpose, Stamp};
-use crate::objects::cloning::{CheckpointName, Cloning};
+use crate::objects::cloning::Cloning;
 use crate::objects::freeze::Freeze;
 use crate::objects::lineage::Timeline;
 use crate::objects::options::volumes::BackupMethod;
@@ -271,9 +271,6 @@ pub struct SnapshotChoice {
     /// See [`crate::objects::backups::Backups::since`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Beginning>,
-    /// Set if the snapshot is that of a checkpoint.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub checkpoint: Option<CheckpointName>,
 }
 
 impl Operation {

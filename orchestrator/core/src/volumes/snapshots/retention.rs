@@ -13,6 +13,7 @@ use crate::base::ids::{ClusterId, CopyId};
 use crate::base::time::Timestamp;
 use crate::objects::Volume;
 use crate::objects::backups::Purpose;
+use crate::objects::replaced::SPARED;
 
 /// The number of snapshots to keep, by restic's name of the period.
 pub type Rules = BTreeMap<String, u32>;
@@ -222,7 +223,17 @@ impl<'a> Checkpoints<'a> {
                 }
             }
         }
-        positions.extend(last_by_timeline.into_values());
+        // What `down` has left behind is spared like other replaced data. The time is that of the
+        // checkpoints, because the nodes' clocks would give different verdicts.
+        let is_recent = |position: usize| {
+            let mut both = times.get(position + 1).zip(times.last()).into_iter();
+            both.all(|(replaced, newest)| newest.since(*replaced) < SPARED)
+        };
+        for ((volume, _), position) in last_by_timeline {
+            if !self.is_superseded(volume, &saved) || is_recent(position) {
+                positions.insert(position);
+            }
+        }
         positions
             .into_iter()
             .map(|position| self.all[position].id)

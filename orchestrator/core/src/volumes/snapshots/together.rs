@@ -1,16 +1,11 @@
 //! Takes the volumes of one backup from the same instant.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use orch_project::hint;
-use orch_project::labels::is_same_anonymous;
+use std::collections::BTreeMap;
 
 use super::catalog::Catalog;
-use super::checkpoints::Checkpoint;
 use super::choice::{Chosen, NoChoice, Viewpoint, offer};
 use super::tags::VolumeSnapshot;
 use crate::base::ids::FileId;
-use crate::objects::cloning::CheckpointName;
 use crate::objects::operation::Restore;
 
 impl Viewpoint<'_> {
@@ -35,30 +30,6 @@ impl Viewpoint<'_> {
         }
         Ok(chosen)
     }
-
-    /// This volume's snapshot in a checkpoint, which may have an earlier anonymous volume.
-    fn choose_in<'a>(
-        &self,
-        catalog: &'a Catalog,
-        CheckpointName { stack, name }: &CheckpointName,
-    ) -> Result<Chosen<'a>, NoChoice> {
-        let listing = hint::compose(stack, "backup ls");
-        let missing = |why| NoChoice::Missing(format!("{stack}: {why}: see \"{listing}\""));
-        if let Some(gap) = catalog.gap() {
-            return Err(NoChoice::Doubt(gap));
-        }
-        let all = Checkpoint::all([catalog], stack, &BTreeSet::from([self.volume.to_owned()]));
-        let found = Checkpoint::find(&all, self.writer.as_ref(), name).map_err(missing)?;
-        let snapshot = found.volumes().into_values().find(|own| {
-            own.volume == self.volume || is_same_anonymous(&own.volume, self.volume, stack)
-        });
-        let lacks = || missing(format!("backup {name} lacks volume {}", self.volume));
-        Ok(Chosen {
-            snapshot: snapshot.ok_or_else(lacks)?,
-            notes: Vec::new(),
-            is_default: false,
-        })
-    }
 }
 
 /// The snapshots that a restore takes, by the volume to restore. `catalogs` has its repositories by
@@ -76,10 +47,9 @@ pub fn choose_all<'a>(
         let mut leads = taken.iter().map(|(_, chosen)| chosen.snapshot);
         let viewpoint = Viewpoint::from(choice);
         let lead = leads.find(|lead| lead.companions.contains(&choice.volume));
-        let chosen = match (&choice.checkpoint, lead) {
-            (Some(checkpoint), _) => viewpoint.choose_in(catalog, checkpoint)?,
-            (None, Some(lead)) if choice.is_companion => viewpoint.choose_beside(catalog, lead)?,
-            (None, _) => viewpoint.choose(catalog, choice.id.as_deref())?,
+        let chosen = match lead {
+            Some(lead) if choice.is_companion => viewpoint.choose_beside(catalog, lead)?,
+            Some(_) | None => viewpoint.choose(catalog, choice.id.as_deref())?,
         };
         taken.push((name.clone(), chosen));
     }

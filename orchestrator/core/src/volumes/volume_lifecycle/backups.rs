@@ -247,7 +247,6 @@ pub(super) fn choice(state: &State, request: &RestoreRequest) -> Result<Snapshot
         anchor: volume.and_then(|volume| volume.backups.anchor.clone()),
         is_companion: false,
         since: volume.and_then(|volume| volume.backups.since.clone()),
-        checkpoint: None,
         timeline: volume.and_then(|volume| volume.timeline().cloned()),
     })
 }

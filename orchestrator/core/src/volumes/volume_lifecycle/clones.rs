@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_project::branch::DataSource;
+use orch_project::data::SnapshotAddress;
 
 use super::operations::{self, CANCELED};
 use super::record::{Need, change, find};
@@ -15,7 +16,7 @@ use super::switch::{Source, Switch};
 use super::{backups, clone_placement, tracking};
 use crate::base::ids::{CopyId, NodeId};
 use crate::base::refusal::ControlError;
-use crate::objects::cloning::{CheckpointName, CloneOrder, Cloning};
+use crate::objects::cloning::{CloneOrder, Cloning};
 use crate::objects::operation::{OperationKind, RestoreRequest};
 use crate::objects::options::volumes::{CONSISTENCY, Consistency};
 use crate::objects::volume::{CopyStatus, Outcome};
@@ -28,6 +29,8 @@ use crate::volumes::volume_binding::{Group, awaited_nodes, unavailability};
 pub(crate) struct NewVolume {
     pub name: String,
     pub source: String,
+    /// See [`CloneOrder::snapshot`].
+    pub snapshot: Option<SnapshotAddress>,
     /// See [`CloneOrder::labels`].
     pub labels: Option<Labels>,
 }
@@ -61,6 +64,7 @@ pub(crate) fn clone_volume(
     let new = NewVolume {
         name: name.clone(),
         source,
+        snapshot: None,
         labels: None,
     };
     Ok(order(tx, vec![new], None)?.remove(&name))
@@ -74,19 +78,21 @@ pub(crate) fn order(
     source: Option<&DataSource>,
 ) -> Result<BTreeMap<String, CopyId>, ControlError> {
     let is_from_backup = source.is_some_and(|source| source.is_backup);
-    let checkpoint = source.and_then(|source| {
-        let (stack, name) = (source.stack.clone(), source.checkpoint.clone()?);
-        Some(CheckpointName { stack, name })
-    });
     for new in &volumes {
-        check_source(tx, &new.source, is_from_backup).map_err(|reason| {
+        let checked = check_source(tx, &new.source, is_from_backup, new.snapshot.as_ref());
+        checked.map_err(|reason| {
             ControlError::FailedPrecondition(format!("cannot copy {}: {reason}", new.source))
         })?;
     }
     let mut ordered = BTreeMap::new();
     while let Some(first) = volumes.first() {
         let group = Group::of(tx, [&first.source]);
-        let mut sources = BTreeSet::from_iter(group.volumes().map(|volume| &volume.name));
+        let mut sources = BTreeSet::from_iter(group.volumes().map(|it| it.name.clone()));
+        if sources.is_empty() {
+            // Nothing says any more which of the removed volumes in a checkpoint belong together.
+            sources.extend(volumes.iter().map(|new| new.source.clone()));
+            sources.retain(|name| tx.volume(name).is_none());
+        }
         // One capture fills one volume, so a second copy of a source needs another batch.
         let batch = Vec::from_iter(volumes.extract_if(.., |new| sources.remove(&new.source)));
         let names = BTreeSet::from_iter(batch.iter().map(|new| new.name.clone()));
@@ -99,7 +105,7 @@ pub(crate) fn order(
                 batch: names.clone(),
                 source: new.source,
                 is_from_backup,
-                checkpoint: checkpoint.clone(),
+                snapshot: new.snapshot,
                 labels: new.labels,
                 error: None,
             }));
@@ -110,17 +116,25 @@ pub(crate) fn order(
     Ok(ordered)
 }
 
-/// Returns the source's record, unless waiting would not make it readable.
-fn check_source(state: &State, name: &str, is_from_backup: bool) -> Result<Volume, String> {
+/// Fails if waiting would not make a source readable. A `snapshot` outlives its volume.
+fn check_source(
+    state: &State,
+    name: &str,
+    is_from_backup: bool,
+    snapshot: Option<&SnapshotAddress>,
+) -> Result<(), String> {
     if let Some(node) = awaited_nodes(state).next() {
         return Err(format!(
             "the cluster was restored, and waits for the volumes of {}: try again",
             node.name()
         ));
     }
+    if snapshot.is_some() {
+        return Ok(());
+    }
     let source = find(state, name).map_err(|error| error.to_string())?;
     if is_from_backup {
-        return Ok(source);
+        return Ok(());
     }
     let obstacle = if unavailability(state, &source).is_some() {
         format!("it is unavailable, as \"orchctl volume inspect {name}\" explains")
@@ -135,7 +149,7 @@ fn check_source(state: &State, name: &str, is_from_backup: bool) -> Result<Volum
     } else if backups::method(state, &source).consistency != Consistency::Pause {
         format!("its label {CONSISTENCY} rules out the pause that a copy needs")
     } else {
-        return Ok(source);
+        return Ok(());
     };
     Err(format!(
         "{obstacle}. To copy its backup instead, use \"--data-from STACK@backup\" or \"orchctl \
@@ -147,21 +161,19 @@ fn check_source(state: &State, name: &str, is_from_backup: bool) -> Result<Volum
 pub(super) fn advance(tx: &mut Tx<'_>, name: &str) -> Option<Need> {
     let order = tx.volume_by_name(name)?.waiting_clone()?.clone();
     let members = order.batch.iter().filter_map(|name| {
-        let own = tx
-            .volume(name)?
-            .waiting_clone()
-            .filter(|own| own.id == order.id)?;
-        Some((own.source.clone(), name.clone()))
+        let own = tx.volume(name)?.waiting_clone()?;
+        (own.id == order.id).then(|| (name.clone(), own.clone()))
     });
-    let targets = BTreeMap::from_iter(members);
-    let sources = targets
-        .keys()
-        .map(|source| check_source(tx, source, order.is_from_backup));
-    let source = match Result::<Vec<_>, _>::from_iter(sources) {
+    let orders = BTreeMap::from_iter(members);
+    let checked = orders.values().try_for_each(|own| {
+        check_source(tx, &own.source, own.is_from_backup, own.snapshot.as_ref())
+    });
+    let sources = Vec::from_iter(orders.values().filter_map(|own| tx.volume(&own.source)));
+    let source = match checked {
         Err(error) => Err(error),
-        Ok(_) if order.is_from_backup => snapshots(tx, &order, &targets),
-        Ok(sources) if sources.iter().any(is_busy) => return Some(Need::CloneSource),
-        Ok(sources) => live_data(tx, &sources, &targets),
+        Ok(()) if order.is_from_backup => snapshots(tx, &orders),
+        Ok(()) if sources.iter().any(|it| is_busy(it)) => return Some(Need::CloneSource),
+        Ok(()) => live_data(tx, &sources, &orders),
     };
     let begun = source.and_then(|source| {
         Switch {
@@ -171,7 +183,7 @@ pub(super) fn advance(tx: &mut Tx<'_>, name: &str) -> Option<Need> {
         .begin(tx, order.id)
     });
     if let Err(error) = begun {
-        targets.values().for_each(|name| fail(tx, name, &error));
+        orders.keys().for_each(|name| fail(tx, name, &error));
     }
     None
 }
@@ -186,41 +198,39 @@ fn is_busy(source: &Volume) -> bool {
 
 fn live_data(
     state: &State,
-    sources: &[Volume],
-    targets: &BTreeMap<String, String>,
+    sources: &[&Arc<Volume>],
+    orders: &BTreeMap<String, CloneOrder>,
 ) -> Result<Source, String> {
-    if BTreeSet::from_iter(sources.iter().filter_map(Volume::owner)).len() != 1 {
+    if BTreeSet::from_iter(sources.iter().filter_map(|it| it.owner())).len() != 1 {
         return Err("the volumes of its group are on several nodes".to_owned());
     }
     let pauses = sources
         .iter()
         .map(|source| backups::method(state, source).max_pause);
+    let targets = orders
+        .iter()
+        .map(|(name, it)| (it.source.clone(), name.clone()));
     Ok(Source::Others(Cloning {
-        targets: targets.clone(),
+        targets: targets.collect(),
         max_pause: pauses.min().unwrap_or_default(),
     }))
 }
 
-fn snapshots(
-    tx: &Tx<'_>,
-    order: &CloneOrder,
-    targets: &BTreeMap<String, String>,
-) -> Result<Source, String> {
+fn snapshots(tx: &Tx<'_>, orders: &BTreeMap<String, CloneOrder>) -> Result<Source, String> {
     let mut snapshots = BTreeMap::new();
-    for (source, name) in targets {
+    for (name, order) in orders {
         let request = RestoreRequest {
-            name: source.clone(),
+            name: order.source.clone(),
+            repository: order.snapshot.as_ref().map(|it| it.repository.clone()),
+            snapshot: order.snapshot.as_ref().map(|it| it.id.clone()),
             ..RestoreRequest::default()
         };
         let mut choice = backups::choice(tx, &request)?;
-        choice.is_companion = !snapshots.is_empty();
-        choice.checkpoint.clone_from(&order.checkpoint);
+        choice.is_companion = order.snapshot.is_none() && !snapshots.is_empty();
         snapshots.insert(name.clone(), choice);
     }
-    let (group, sources) = (
-        Group::of(tx, targets.values()),
-        Group::of(tx, targets.keys()),
-    );
+    let group = Group::of(tx, orders.keys());
+    let sources = Group::of(tx, orders.values().map(|order| &order.source));
     let home = sources.volumes().find_map(|source| source.owner());
     let node =
         clone_placement::choose(tx, &group, &sources, home).ok_or("no node can run its tasks")?;
@@ -305,15 +315,8 @@ pub(super) fn place(tx: &mut Tx<'_>, name: &String) {
     }
     for (owner, names) in by_node {
         if let Some(to) = target.clone().filter(|target| target != owner) {
-            let (source, id) = (Source::Own { names, to }, CopyId::from_random(tx.random()));
             // If they cannot move, their tasks start where they are.
-            drop(
-                Switch {
-                    by: Initiator::User,
-                    source,
-                }
-                .begin(tx, id),
-            );
+            drop(Switch::by_user(tx, Source::Own { names, to }));
         }
     }
 }

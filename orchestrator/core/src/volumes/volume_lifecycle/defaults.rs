@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use orch_project::data::SnapshotAddress;
 use orch_project::hint;
 
 use super::history;
@@ -22,6 +23,22 @@ pub struct Contents {
     pub location: Location,
     /// The snapshots.
     pub catalog: Catalog,
+}
+
+impl Contents {
+    /// Whether a snapshot is in this repository.
+    pub fn has(&self, snapshot: &VolumeSnapshot) -> bool {
+        self.catalog.of(&snapshot.volume).contains(snapshot)
+    }
+
+    /// How a request names one of its snapshots.
+    pub fn address(&self, snapshot: &VolumeSnapshot) -> SnapshotAddress {
+        SnapshotAddress {
+            repository: self.secret.clone(),
+            volume: snapshot.volume.clone(),
+            id: snapshot.id.clone(),
+        }
+    }
 }
 
 /// A snapshot, and where it is.

@@ -1,4 +1,4 @@
-//! The one way in which a tracked volume gets another copy.
+//! The one way in which a volume gets another copy.
 //!
 //! | Command or cause | Source | Built in |
 //! |---|---|---|
@@ -8,9 +8,12 @@
 //! | `volume adopt`, `restore --undo` | `Kept`, or `Snapshots` of those | `control` |
 //! | `volume recover`, an automatic recovery | `Snapshots` or `Kept` | the same; `automatic` |
 //! | `volume forget` | `Empty` | `control` |
+//! | `volume revert` | `Claimed` | `control` |
+//! | an import | `Upload` | `control/stack/imports` |
 //!
 //! If a node must first make the new copies, a switch becomes an [`operation`](super::operations).
-//! Otherwise it takes effect at once. Either way, it ends in [`replacement`](super::replacement).
+//! Otherwise it takes effect at once. A tracked volume's record changes in
+//! [`replacement`](super::replacement).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +21,7 @@ use super::record::{busy, change};
 use super::replacement::{self, Initiator};
 use super::{kept, operations, replaced};
 use crate::base::ids::{CopyId, NodeId};
+use crate::objects::VolumeClaim;
 use crate::objects::cloning::Cloning;
 use crate::objects::operation::{Restore, SnapshotChoice, Work};
 use crate::store::{State, Tx};
@@ -48,9 +52,22 @@ pub(crate) enum Source {
     },
     /// Nothing: their tasks start on any node, with an empty volume.
     Empty(BTreeSet<String>),
+    /// The copies that replicas have used on a node, of volumes that have only claims.
+    Claimed {
+        claims: Vec<VolumeClaim>,
+        on: NodeId,
+    },
+    /// What a job receives from a client, and writes to the volume as it is.
+    Upload(String),
 }
 
 impl Switch {
+    /// Begins one whose ID nobody waits for.
+    pub(crate) fn by_user(tx: &mut Tx<'_>, source: Source) -> Result<(), String> {
+        let (by, id) = (Initiator::User, CopyId::from_random(tx.random()));
+        Self { by, source }.begin(tx, id)
+    }
+
     /// Begins it, or says why not. `id` becomes that of its operation and of its timeline.
     pub(crate) fn begin(self, tx: &mut Tx<'_>, id: CopyId) -> Result<(), String> {
         let (by, names) = (self.by, self.source.volumes());
@@ -87,6 +104,8 @@ impl Switch {
                 check_writers(tx, &names)?;
                 names.iter().for_each(|name| empty(tx, name, &by));
             }
+            Source::Claimed { claims, on } => reclaim(tx, claims, &on)?,
+            Source::Upload(_) => check_writers(tx, &names)?,
         }
         Ok(())
     }
@@ -102,6 +121,8 @@ impl Source {
             }
             Self::Snapshots { choices, .. } => choices.keys().cloned().collect(),
             Self::Kept { copies, .. } => copies.keys().cloned().collect(),
+            Self::Claimed { claims, .. } => claims.iter().map(|it| it.key.volume.clone()).collect(),
+            Self::Upload(name) => BTreeSet::from([name.clone()]),
         }
     }
 }
@@ -155,6 +176,20 @@ fn recall(
     // The tasks on a lost node are replaced anyway.
     if *by != Initiator::Lease {
         restart_tasks(tx, name, |node| node != on || (is_owner && !has_same_data));
+    }
+    Ok(())
+}
+
+fn reclaim(tx: &mut Tx<'_>, claims: Vec<VolumeClaim>, on: &NodeId) -> Result<(), String> {
+    let node = tx.node(on).cloned().ok_or("its node was removed")?;
+    for mut claim in claims {
+        // A claim that is new to the node starts empty there, which its user has yet to accept.
+        let has_copy = claim.has_copy_on(&node);
+        claim.switch_to(&node);
+        if has_copy {
+            claim.accept();
+        }
+        tx.put(claim);
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use orch_core::base::ids::CopyId;
 use orch_core::objects::disk::{DiskCopy, DiskState};
 use orch_core::objects::operation::OperationEvent;
@@ -70,6 +70,9 @@ impl Worker {
         let content = Content::of(&layout, &copy).await?;
         let opening = Restic::open(&self.volumes.options, repository, IfMissing::Fail);
         let restic = tokio::join!(opening, tokio::time::sleep(CLOCK_MARGIN)).0?;
+        if let Some(flaw) = restic.flaw_in(&layout.directory_of(&copy.id)).await? {
+            bail!(flaw);
+        }
 
         let upload = Upload {
             id: CopyId::from_random(rand::random()),

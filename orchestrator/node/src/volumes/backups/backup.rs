@@ -50,7 +50,7 @@ impl Worker {
             opened => Some(opened?),
         };
         let is_resumed = self.phase() == Phase::Uploading;
-        let captured = self.capture(backup).await?;
+        let mut captured = self.capture(backup).await?;
         let written_at = Instant::now().into_std();
         let captured_at = match is_resumed {
             true => self.operation.meta.created_at,
@@ -64,7 +64,9 @@ impl Worker {
             Some(restic) => restic,
             None => self.open_for_backup(backup, repository.clone()).await?,
         };
-        let snapshots = self.upload(&restic, backup, &captured, captured_at).await?;
+        let snapshots = self
+            .upload(&restic, backup, &mut captured, captured_at)
+            .await?;
         let Captured {
             copiers,
             pause,
@@ -143,7 +145,7 @@ impl Worker {
         &self,
         restic: &Restic,
         backup: &Backup,
-        captured: &Captured,
+        captured: &mut Captured,
         captured_at: Timestamp,
     ) -> Result<BTreeMap<String, String>> {
         let upload = Upload {
@@ -162,6 +164,9 @@ impl Worker {
                     (layout.root().to_owned(), Deletions::Expected)
                 }
             };
+            if captured.flaw.is_none() {
+                captured.flaw = restic.flaw_in(&copy).await?;
+            }
             let record = self.volumes.assignment().volumes.get(name).cloned();
             let copier = captured.copiers.iter().find(|copier| copier.name() == name);
             let mut tags = upload.tags(name, record.as_ref().and_then(|record| record.timeline()));

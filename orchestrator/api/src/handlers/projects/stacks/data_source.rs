@@ -5,12 +5,15 @@ use axum::extract::State;
 use http::Method;
 use orch_api_types::orch::NodeVolume;
 use orch_core::control::stack::{check_data_source, current_stack};
+use orch_core::store::State as Store;
+use orch_project::branch::{DataSource, SourceCheckpoint};
 use orch_project::record::OwnedVolume;
 
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
 use crate::handlers::projects::stack_volumes::ask_all;
+use crate::handlers::volumes::source_checkpoint;
 use crate::wire::extract::{Params, Path};
 
 /// `GET /orch/stacks/{name}/data-source?source=STACK`: the volumes of the source's directories,
@@ -21,19 +24,9 @@ pub(super) async fn directories(
     Path(name): Path,
     mut params: Params,
 ) -> Result<Json<Vec<NodeVolume>>, ApiError> {
-    let (manager, source) = (api.manager()?, params.text("source").to_owned());
-    if source.is_empty() {
-        return Err(ApiError::bad_request(
-            "name the stack to copy in the parameter \"source\"",
-        ));
-    }
+    let manager = api.manager()?;
     let state = manager.state();
-    check_data_source(
-        &state,
-        caller.actor(),
-        &current_stack(&state, &name),
-        &source,
-    )?;
+    let source = checked_source(&state, &caller, &name, &params)?.stack;
     let mut owned = current_stack(&state, &source).record.volumes;
     owned.retain(|_, volume| matches!(volume, OwnedVolume::Directory(_)));
     if owned.is_empty()
@@ -63,4 +56,37 @@ pub(super) async fn directories(
         volume.name = volume.name.replacen(&source, &name, 1);
     }
     Ok(Json(volumes))
+}
+
+/// `GET /orch/stacks/{name}/data-source/checkpoint?source=STACK@NAME`: that checkpoint's snapshots.
+pub(super) async fn checkpoint(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(name): Path,
+    params: Params,
+) -> Result<Json<SourceCheckpoint>, ApiError> {
+    let manager = api.manager()?;
+    let state = manager.state();
+    let source = checked_source(&state, &caller, &name, &params)?;
+    let Some(checkpoint) = &source.checkpoint else {
+        return Err(ApiError::bad_request("source: expected STACK@NAME"));
+    };
+    caller
+        .actor()
+        .authorize_data_source(&state, &source.stack)?;
+    Ok(Json(
+        source_checkpoint(&api, &manager, &source.stack, checkpoint).await?,
+    ))
+}
+
+fn checked_source(
+    state: &Store,
+    caller: &Caller,
+    name: &str,
+    params: &Params,
+) -> Result<DataSource, ApiError> {
+    let source = params.text("source").parse();
+    let source = source.map_err(|reason| ApiError::bad_request(format!("source: {reason}")))?;
+    check_data_source(state, caller.actor(), &current_stack(state, name), &source)?;
+    Ok(source)
 }

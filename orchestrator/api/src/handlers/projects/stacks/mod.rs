@@ -43,6 +43,10 @@ pub fn routes() -> Router<Api> {
             "/orch/stacks/{name}/data-source",
             get(data_source::directories),
         )
+        .route(
+            "/orch/stacks/{name}/data-source/checkpoint",
+            get(data_source::checkpoint),
+        )
         .route("/orch/stacks/{name}/preview", post(preview::preview))
         .route("/orch/stacks/{name}/plans", post(submit))
         .route("/orch/stacks/{name}/plans/{id}", get(progress))

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_project::Names;
 use orch_project::branch::{Branch, BranchRequest, DataSource, Egress};
+use orch_project::hint;
 use orch_project::labels::ONE_OFF;
 use orch_project::record::OwnedVolume;
 use orch_project::request::{Operation, Removal};
@@ -112,13 +113,21 @@ fn begin(
         rights: input.rights.clone(),
     };
     let actor = actor.current(tx, tx.now())?;
-    check_data_source(tx, &actor, &stack, &source.stack)?;
+    check_data_source(tx, &actor, &stack, source)?;
+    if source.checkpoint.is_some() != request.checkpoint.is_some() {
+        return Err(ControlError::invalid(
+            "Branch.Checkpoint is needed if the source names a checkpoint, and only then",
+        ));
+    }
     let specs = input.services.values().map(|service| &service.spec);
     let mut found = volumes::survey(tx, &stack, source, request, specs)?;
     let mut copies = BTreeMap::new();
     for new in &found.new {
         actor.authorize_data_source(tx, &source.stack)?;
         actor.authorize_clone(tx, &new.source, &new.name)?;
+        if let Some(snapshot) = &new.snapshot {
+            actor.authorize_snapshot(tx, snapshot)?;
+        }
         copies.insert(new.name.clone(), new.source.clone());
     }
     // A stack in between may be removed, or have lost the routes that the files still have.
@@ -154,6 +163,7 @@ fn begin(
         earlier_sources,
         egress: request.egress,
         copies: operations,
+        checkpoint: request.checkpoint.clone(),
     });
     tx.put(stack);
     Ok(Branching {
@@ -168,18 +178,22 @@ pub fn check_data_source(
     state: &State,
     actor: &Actor,
     stack: &Stack,
-    source: &str,
+    data: &DataSource,
 ) -> Result<(), ControlError> {
-    let (name, branch) = (&stack.name, stack.record.branch.as_ref());
-    if branch.is_some_and(|branch| branch.source.stack == source) {
+    let (name, branch, source) = (&stack.name, stack.record.branch.as_ref(), &data.stack);
+    if branch.is_some_and(|branch| branch.source.stack == *source) {
         return Ok(());
     }
     actor.authorize_data_source(state, source)?;
     let record = current_stack(state, source).record;
     let refusal = if name == source {
         format!("project {name} cannot copy its own data: name the copy with -p")
-    } else if record.services.is_empty() && record.volumes.is_empty() {
-        format!("cannot copy the data of {source}: no such stack, see \"orchctl stack ls\"")
+    } else if record.services.is_empty() && record.volumes.is_empty() && data.checkpoint.is_none() {
+        format!(
+            "cannot copy the data of {source}: no such stack, see \"orchctl stack ls\". If it was \
+             removed, use {source}@ID with a backup from \"{}\"",
+            hint::compose(source, "backup ls")
+        )
     } else if branch.is_none() && !stack.record.services.is_empty() {
         // A forgotten -p would otherwise cut production off, and end its backups.
         format!(

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use orch_common::labels::endpoint::PRIMARY;
 use orch_project::Names;
 use orch_project::branch::{BranchRequest, DataSource, LIBRARIES};
+use orch_project::data::SnapshotAddress;
 use orch_project::hint;
-use orch_project::labels::{ANONYMOUS, DIRECTORY, SERVICE};
+use orch_project::labels::{ANONYMOUS, DIRECTORY, SERVICE, is_same_anonymous};
 use orch_project::record::{OwnedVolume, Record};
 
 use crate::control::ControlError;
@@ -167,7 +168,7 @@ impl Use<'_> {
 
 impl Surveyor<'_> {
     fn add(&self, survey: &mut Survey, name: String, uses: &[Use<'_>]) -> Result<(), String> {
-        let (first, stack) = (&uses[0], &self.source.stack);
+        let first = &uses[0];
         if uses
             .iter()
             .any(|used| self.request.excluded.contains(&used.spec.name))
@@ -195,14 +196,10 @@ impl Surveyor<'_> {
             return Ok(());
         }
         let Some(source) = source else {
-            if self.record.services.is_empty() && self.record.volumes.is_empty() {
-                return Err(format!(
-                    "cannot fill {name}: stack {stack} is gone. Name another one with --data-from"
-                ));
-            }
+            let reason = self.without_source(&name)?;
             survey
                 .notices
-                .push(format!("{name} starts empty: {stack} has no such volume"));
+                .push(format!("{name} starts empty: {reason}"));
             return Ok(());
         };
         if let Some(gap) = self.gap(&source, first) {
@@ -215,10 +212,34 @@ impl Surveyor<'_> {
         survey.owned.insert(name.clone(), first.purpose());
         survey.new.push(NewVolume {
             name,
+            snapshot: self.snapshots().find(|it| it.volume == source).cloned(),
             source,
             labels: Some(first.labels.clone()),
         });
         Ok(())
+    }
+
+    /// Those of the checkpoint, if the source names one.
+    fn snapshots(&self) -> impl Iterator<Item = &SnapshotAddress> {
+        self.request.checkpoint.iter().flat_map(|it| &it.snapshots)
+    }
+
+    /// Why a volume starts empty. Fails if the source may have had data for it.
+    fn without_source(&self, name: &str) -> Result<String, String> {
+        let (source, stack) = (self.source, &self.source.stack);
+        match &self.request.checkpoint {
+            Some(checkpoint) if checkpoint.is_complete => {
+                Ok(format!("{source} has no such volume"))
+            }
+            Some(_) => Err(format!(
+                "cannot fill {name}: {source} is incomplete, and lacks it. Choose another backup, \
+                 or give its service \"x-orch: {{data-from: false}}\""
+            )),
+            None if self.record.services.is_empty() && self.record.volumes.is_empty() => Err(
+                format!("cannot fill {name}: stack {stack} is gone. Name another with --data-from"),
+            ),
+            None => Ok(format!("{stack} has no such volume")),
+        }
     }
 
     /// The notice about a new directory that is not copied, although the source has data there.
@@ -242,9 +263,10 @@ impl Surveyor<'_> {
         let mut names = Names::from_iter(members.flat_map(|member| member.volumes.clone()));
         names.retain(|name| {
             let record = self.state.volume_by_name(name);
-            record.is_some_and(|volume| volume.backups.last.is_some())
-                && survey.new.iter().all(|new| new.source != *name)
+            self.request.checkpoint.is_none() && record.is_some_and(|it| it.backups.last.is_some())
         });
+        names.extend(self.snapshots().map(|it| it.volume.clone()));
+        names.retain(|name| survey.new.iter().all(|new| new.source != *name));
         (!names.is_empty()).then(|| {
             format!(
                 "the backups of {} are not restored: to test them too, mount them in a service \
@@ -260,6 +282,7 @@ impl Surveyor<'_> {
         if used.mount.has_driver_options() {
             Some("cannot be copied into a volume with driver options")
         } else if self.source.is_backup
+            && self.request.checkpoint.is_none()
             && record
                 .and_then(|volume| default_repository(self.state, volume))
                 .is_none()
@@ -294,6 +317,11 @@ impl Surveyor<'_> {
     /// same service. Only the latter finds the current generation of an anonymous volume.
     fn counterpart(&self, name: &str, used: &Use<'_>) -> Option<String> {
         let namesake = name.replacen(&self.branch.name, &self.source.stack, 1);
+        if self.request.checkpoint.is_some() {
+            return [Some(namesake), self.mounted_like(used)]
+                .into_iter()
+                .find_map(|volume| self.saved_as(&volume?));
+        }
         let is_owned =
             self.record.volumes.contains_key(&namesake) && !used.labels.contains_key(ANONYMOUS);
         let candidates = [is_owned.then_some(namesake), self.mounted_like(used)];
@@ -301,6 +329,14 @@ impl Surveyor<'_> {
             self.state.volume(source).is_some()
                 || self.state.nodes().any(|node| node.has_volume(source))
         })
+    }
+
+    /// The name of a volume in the checkpoint, which may have another generation of it.
+    fn saved_as(&self, volume: &str) -> Option<String> {
+        let mut saved = self.snapshots().map(|it| &it.volume);
+        let is_it =
+            |it: &&String| *it == volume || is_same_anonymous(it, volume, &self.source.stack);
+        saved.find(is_it).cloned()
     }
 
     fn mounted_like(&self, used: &Use<'_>) -> Option<String> {

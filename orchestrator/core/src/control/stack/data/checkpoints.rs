@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use orch_project::branch::SourceCheckpoint;
 use orch_project::hint;
 
 use crate::base::ids::{NodeId, PlanId};
@@ -25,6 +26,36 @@ pub fn checkpoints<'a>(
         .filter(|it| locations.insert(it.location));
     let saved = coverage::saved(&coverage::survey(state, &current_stack(state, stack)));
     Checkpoint::all(distinct.map(|it| &it.catalog), stack, &saved)
+}
+
+/// The checkpoint with a name or an ID, for a branch.
+pub fn source_checkpoint(
+    state: &State,
+    stack: &str,
+    repositories: &[Contents],
+    name: &str,
+) -> Result<SourceCheckpoint, String> {
+    if let Some(gap) = repositories.iter().find_map(|it| it.catalog.gap()) {
+        return Err(gap);
+    }
+    let (all, writer) = (
+        checkpoints(state, stack, repositories),
+        state.cluster().map(|cluster| cluster.writer()),
+    );
+    let found = Checkpoint::find(&all, writer.as_ref(), name)
+        .map_err(|reason| format!("{reason}: see \"{}\"", hint::compose(stack, "backup ls")))?;
+    let snapshots = found.volumes().into_values().filter_map(|snapshot| {
+        Some(
+            repositories
+                .iter()
+                .find(|it| it.has(snapshot))?
+                .address(snapshot),
+        )
+    });
+    Ok(SourceCheckpoint {
+        snapshots: snapshots.collect(),
+        is_complete: found.is_complete(),
+    })
 }
 
 /// The named checkpoints that keep a deployment's code, although no repository has them any more.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_project::data::{RestoreSource, SnapshotAddress};
+use orch_project::data::RestoreSource;
 use orch_project::hint;
 use orch_project::labels::is_same_anonymous;
 
@@ -139,8 +139,7 @@ impl<'a> Chooser<'a, '_> {
         let volumes = found.volumes();
         for (&saved, &snapshot) in &volumes {
             let volume = stack.record.successor(saved, &stack.name);
-            let has_it = |it: &&Contents| it.catalog.of(saved).contains(snapshot);
-            let contents = self.repositories.iter().find(has_it);
+            let contents = self.repositories.iter().find(|it| it.has(snapshot));
             if !is_restorable(state, stack, volume) {
                 let notice = format!("{volume} is not restored: it is no longer the project's");
                 choice.notices.push(notice);
@@ -315,14 +314,9 @@ fn is_of_cluster(state: &State, snapshot: &VolumeSnapshot) -> bool {
 impl<'a> Choice<'a> {
     /// What the leader is asked for.
     pub fn source(&self) -> RestoreSource {
-        let snapshots = self.snapshots.iter().map(|(name, (contents, snapshot))| {
-            let address = SnapshotAddress {
-                repository: contents.secret.clone(),
-                volume: snapshot.volume.clone(),
-                id: snapshot.id.clone(),
-            };
-            (name.clone(), address)
-        });
+        let snapshots = self.snapshots.iter();
+        let snapshots =
+            snapshots.map(|(name, (contents, it))| (name.clone(), contents.address(it)));
         RestoreSource::Backup {
             snapshots: snapshots.collect(),
             deployment: self.deployment,

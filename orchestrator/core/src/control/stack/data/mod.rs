@@ -20,7 +20,9 @@ mod restore;
 mod steps;
 
 pub use backup::ProjectBackup;
-pub use checkpoints::{check_removal, checkpoints, project_repositories, reason_to_keep, vanished};
+pub use checkpoints::{
+    check_removal, checkpoints, project_repositories, reason_to_keep, source_checkpoint, vanished,
+};
 pub use choice::{Choice, Moment, choose};
 pub use hold::hold_reason;
 pub(in crate::control) use hold::{check_command, check_request};

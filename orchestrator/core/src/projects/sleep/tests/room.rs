@@ -171,6 +171,7 @@ fn estimate_is_from_branches_of_the_same_data_or_else_from_their_source() {
             earlier_sources: [].into(),
             egress: Egress::Open,
             copies: [].into(),
+            checkpoint: None,
         });
         scene.bench.change(|tx| tx.put(stack));
         scene.deploy(spec(&format!("{name}_web"), ""))

@@ -208,6 +208,40 @@ fn retention_waits_for_the_whole_checkpoint_and_keeps_the_last_complete_one() {
     assert_eq!(expired(&shop), [0, 1, 2]);
 }
 
+/// Carries out the backups that have begun, and the retention of each of their volumes.
+fn save_and_expire(shop: &mut Shop) {
+    let backups = Vec::from_iter(shop.world.bench.state.operations().cloned());
+    shop.work(&[0, 1]);
+    for operation in backups {
+        let (backup, state) = (operation.backup().unwrap(), shop.world.bench.state.clone());
+        for record in operation.volumes.iter().filter_map(|it| state.volume(it)) {
+            let retention = Retention {
+                operation: operation.id.clone(),
+                rules: backup.method.keep.clone(),
+                checkpoint_rules: backup.checkpoint_rules.clone(),
+                latest: record.backups.last.clone().unwrap().id,
+                now: shop.world.bench.now,
+            };
+            let [contents] = shop.contents();
+            let expired = retention.expired(&contents.catalog, &backup.writer, record);
+            let ids = contents.catalog.with_receipts(&expired);
+            // The next IDs come from the length of the list.
+            for listed in shop.repository.iter_mut().filter(|it| ids.contains(&it.id)) {
+                listed.tags.clear();
+            }
+        }
+    }
+}
+
+/// The number of volumes in each checkpoint. All must be complete.
+fn sizes(shop: &Shop) -> Vec<usize> {
+    let contents = shop.contents();
+    let mut all = checkpoints(&shop.world.bench.state, SHOP, &contents);
+    all.retain(|it| it.first().set().is_some());
+    assert!(all.iter().all(|it| it.is_complete()));
+    Vec::from_iter(all.iter().map(|it| it.volumes().len()))
+}
+
 #[test]
 fn retention_leaves_no_part_of_a_checkpoint_whatever_the_rules_and_volumes() {
     let mut shop = Shop::new();
@@ -225,41 +259,33 @@ fn retention_leaves_no_part_of_a_checkpoint_whatever_the_rules_and_volumes() {
             shop.deploy(vec![web]);
         }
         next_hour(&mut shop);
-        let backups = Vec::from_iter(shop.world.bench.state.operations().cloned());
-        shop.work(&[0, 1]);
-        for operation in backups {
-            let (backup, state) = (operation.backup().unwrap(), shop.world.bench.state.clone());
-            for record in operation
-                .volumes
-                .iter()
-                .filter_map(|name| state.volume(name))
-            {
-                let retention = Retention {
-                    operation: operation.id.clone(),
-                    rules: backup.method.keep.clone(),
-                    checkpoint_rules: backup.checkpoint_rules.clone(),
-                    latest: record.backups.last.clone().unwrap().id,
-                    now: shop.world.bench.now,
-                };
-                let [contents] = shop.contents();
-                let expired = retention.expired(&contents.catalog, &backup.writer, record);
-                let ids = contents.catalog.with_receipts(&expired);
-                // The next IDs come from the length of the list.
-                for listed in shop.repository.iter_mut().filter(|it| ids.contains(&it.id)) {
-                    listed.tags.clear();
-                }
-            }
+        save_and_expire(&mut shop);
+    }
+    // Those that were kept when the volume was dropped, and the two newest.
+    assert_eq!(sizes(&shop), [4, 4, 3, 3]);
+}
+
+#[test]
+fn checkpoint_with_an_anonymous_volume_from_before_down_stays_for_thirty_days() {
+    let mut shop = Shop::undeployed(World::new());
+    for generation in ["1a2de983aee", "1a2de983aef", "1a2de983af0"] {
+        let mut db = with_labels(shop.service("db", 0), &[HOURLY, (KEEP, "last=1")]);
+        if let MountSource::Volume { name, .. } = &mut db.task.container.mounts[1].source {
+            *name = Some(format!(
+                "shop_db_d-4823e769_{generation}_{{{{.Task.Slot}}}}"
+            ));
+        }
+        shop.deploy(vec![db]);
+        for _ in 0..2 {
+            next_hour(&mut shop);
+            save_and_expire(&mut shop);
         }
     }
-    let contents = shop.contents();
-    let all = checkpoints(&shop.world.bench.state, SHOP, &contents);
-    let all = all.iter().filter(|it| it.first().set().is_some());
-    // Those that were kept when the volume was dropped, and the two newest.
-    let expected = [(true, 4), (true, 4), (true, 3), (true, 3)];
-    assert_eq!(
-        Vec::from_iter(all.map(|it| (it.is_complete(), it.volumes().len()))),
-        expected
-    );
+    assert_eq!(sizes(&shop), [2, 2, 2]);
+    shop.world.wait(30 * 24 * 3600);
+    next_hour(&mut shop);
+    save_and_expire(&mut shop);
+    assert_eq!(sizes(&shop), [2]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The project `shop` as a branch of `staging`.
 
-use orch_project::branch::{BranchRequest, Egress};
+use orch_project::branch::{BranchRequest, Egress, SourceCheckpoint};
+use orch_project::data::SnapshotAddress;
 use orch_project::labels::{ANONYMOUS, NAMESPACE, PROJECT};
 
 use super::*;
@@ -423,4 +424,48 @@ fn drill_restores_a_group_from_one_backup_and_never_passes_on_earlier_data() {
             .contains("would not be restored")
     );
     branch_db(&mut world, from("staging@backup")).unwrap();
+}
+
+/// A request for the checkpoint `monday`, which has one volume of `stack` in `repository`.
+fn from_checkpoint(stack: &str, repository: &str, is_complete: bool) -> BranchRequest {
+    let snapshot = SnapshotAddress {
+        repository: repository.to_owned(),
+        volume: format!("{stack}_db.a"),
+        id: "ca59c22e".to_owned(),
+    };
+    BranchRequest {
+        checkpoint: Some(SourceCheckpoint {
+            snapshots: vec![snapshot],
+            is_complete,
+        }),
+        ..from(&format!("{stack}@monday"))
+    }
+}
+
+#[test]
+fn checkpoint_needs_no_project_but_an_incomplete_one_leaves_no_volume_empty() {
+    let mut world = with_staging(&[]);
+    let refusal = branch_db(&mut world, from("gone@backup")).unwrap_err();
+    assert!(refusal.contains("use gone@ID"), "{refusal}");
+    let refusal = branch_db(&mut world, from_checkpoint("gone", "offsite", false)).unwrap_err();
+    assert!(refusal.contains("cannot fill shop_db.c1"), "{refusal}");
+    branch_db(&mut world, from_checkpoint("gone", "offsite", true)).unwrap();
+    let operations = world.bench.state.operations();
+    let choices = Vec::from_iter(operations.flat_map(|operation| operation.choices()));
+    let ids = Vec::from_iter(choices.iter().map(|it| (&*it.volume, it.id.as_deref())));
+    assert_eq!(ids, [("gone_db.a", Some("ca59c22e"))]);
+}
+
+#[test]
+fn deployer_cannot_name_a_repository_of_its_own_for_a_checkpoint() {
+    let mut world = with_staging(&[("orch.volumes.backup.to", "offsite")]);
+    world.actor.rights = Rights {
+        stacks: [SHOP.to_owned()].into(),
+        ..Rights::of(Role::Deployer)
+    };
+    let grants = &mut world.actor.rights.grants;
+    grants.data_sources.insert("staging".to_owned());
+    let refusal = branch_db(&mut world, from_checkpoint("staging", "shop_own", true)).unwrap_err();
+    assert!(refusal.contains("Branch.Checkpoint"), "{refusal}");
+    branch_db(&mut world, from_checkpoint("staging", "offsite", true)).unwrap();
 }

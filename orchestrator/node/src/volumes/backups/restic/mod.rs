@@ -12,7 +12,7 @@ mod process;
 mod retries;
 mod verify;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use orch_core::base::time::Timestamp;
 use orch_core::objects::Repository;
 pub use orch_core::volumes::snapshots::Listed;
 use tokio::time::{Instant, sleep};
+use walkdir::WalkDir;
 
 pub use self::listing::Listing;
 use self::output::Exit;
@@ -33,6 +34,8 @@ use crate::volumes::programs::{OLDEST_RESTIC, Version};
 use crate::volumes::sandbox::{self, View};
 
 const FIRST_WITH_SPARSE: Version = Version::new(0, 15);
+/// Earlier ones damage the target of a symbolic link that is not UTF-8 (restic#3311).
+const FIRST_WITH_RAW_LINKS: Version = Version::new(0, 16);
 /// How long a backup waits for a lock. A lock of a dead process is stale after 30 minutes.
 pub const LOCK_TIMEOUT: Duration = Duration::from_secs(35 * 60);
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -117,6 +120,16 @@ pub struct Restic {
     progress: Progress,
 }
 
+/// Its path within `directory`. restic itself reports the entries that cannot be read.
+fn link_that_is_not_utf8(directory: &Path) -> Option<PathBuf> {
+    let entries = WalkDir::new(directory).into_iter().flatten();
+    let mut links = entries.filter(|entry| entry.file_type().is_symlink());
+    let found = links.find(|link| {
+        std::fs::read_link(link.path()).is_ok_and(|target| target.to_str().is_none())
+    })?;
+    Some(found.path().strip_prefix(directory).ok()?.to_owned())
+}
+
 impl Restic {
     /// Checks restic's version. Does not contact the repository.
     pub async fn new(options: &Arc<Options>, repository: Repository) -> Result<Self> {
@@ -132,7 +145,7 @@ impl Restic {
         let run = Run::new(&["version"], Timeouts::QUERY);
         let output = restic.attempt(&run).await?.success()?;
         // A build without a version number is a recent one.
-        restic.version = Version::parse(&output).unwrap_or(FIRST_WITH_SPARSE);
+        restic.version = Version::parse(&output).unwrap_or(FIRST_WITH_RAW_LINKS);
         ensure!(
             restic.version >= OLDEST_RESTIC,
             Failure::NotInstalled(format!(
@@ -223,6 +236,24 @@ impl Restic {
             exit.errors.cause()
         );
         Ok(())
+    }
+
+    /// Says so if a snapshot of a directory would have other content than the directory.
+    pub async fn flaw_in(&self, directory: &Path) -> Result<Option<String>> {
+        if self.version >= FIRST_WITH_RAW_LINKS {
+            return Ok(None);
+        }
+        let directory = directory.to_owned();
+        let link = tokio::task::spawn_blocking(move || link_that_is_not_utf8(&directory)).await?;
+        Ok(link.map(|link| {
+            format!(
+                "restic {} damages the symbolic link {}, whose target is not UTF-8: install \
+                 {FIRST_WITH_RAW_LINKS} or newer on {}",
+                self.version,
+                link.display(),
+                crate::host::name()
+            )
+        }))
     }
 
     /// Saves files, and returns the snapshot's ID once the repository lists it.
@@ -364,5 +395,23 @@ impl Restic {
 
     async fn attempt(&self, run: &Run<'_>) -> Result<Exit> {
         Box::pin(run.run(&self.options, &self.repository, &self.progress)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt as _;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn only_the_target_of_a_link_must_be_utf8() {
+        let (root, latin1) = (tempfile::tempdir().unwrap(), OsStr::from_bytes(b"caf\xe9"));
+        symlink("café", root.path().join(latin1)).unwrap();
+        assert_eq!(link_that_is_not_utf8(root.path()), None);
+        symlink(latin1, root.path().join("menu")).unwrap();
+        assert_eq!(link_that_is_not_utf8(root.path()), Some("menu".into()));
     }
 }

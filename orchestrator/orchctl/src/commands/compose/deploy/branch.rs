@@ -64,8 +64,28 @@ pub async fn prepare(
         return Ok(Some(request));
     };
     project.disable_protection();
-    let call = client.get_orch(&format!("/stacks/{}/data-source", segment(&project.name)));
-    let mut volumes: Vec<NodeVolume> = call.query("source", &source.stack).json().await?;
+    let path = format!("/stacks/{}/data-source", segment(&project.name));
+    let mut volumes: Vec<NodeVolume> = if source.checkpoint.is_some() {
+        // A name may stand for a newer checkpoint by now, or for none.
+        let mut known = stored.record.branch.iter();
+        let known = known.find(|known| known.source == *source && !request.is_drill);
+        let checkpoint = match known.and_then(|known| known.checkpoint.clone()) {
+            Some(checkpoint) => checkpoint,
+            None => {
+                let call = client.get_orch(&format!("{path}/checkpoint"));
+                call.query("source", &source.to_string()).json().await?
+            }
+        };
+        let saved = request.checkpoint.insert(checkpoint).snapshots.iter();
+        let copies = saved.map(|snapshot| NodeVolume {
+            name: snapshot.volume.replacen(&source.stack, &project.name, 1),
+            ..NodeVolume::default()
+        });
+        copies.collect()
+    } else {
+        let call = client.get_orch(&path);
+        call.query("source", &source.stack).json().await?
+    };
     volumes.retain(|volume| project.copies_directory(volume));
     request.directories = volumes.iter().map(|volume| volume.name.clone()).collect();
     volumes.retain(|volume| deployed.volumes.iter().all(|own| own.name != volume.name));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use orch_project::Names;
-use orch_project::branch::BranchRequest;
+use orch_project::branch::{BranchRequest, DataSource};
 use orch_project::data::RestoreSource;
 use orch_project::graph::Graph;
 use orch_project::labels::{self, GENERATION, NAMESPACE};
@@ -16,7 +16,7 @@ use orch_project::teardown::{Shared, Teardown};
 use super::{ANONYMOUS, Data, Files, KEYS, NAMED, Restore, Seen};
 use crate::base::ids::{CopyId, PlanId};
 use crate::base::time::Timestamp;
-use crate::control::stack::data::stack_with_recovered_volumes;
+use crate::control::stack::data::{source_checkpoint, stack_with_recovered_volumes};
 use crate::control::stack::{StackCommand, Submission, current_stack};
 use crate::control::{self, Command, VolumeCommand};
 use crate::objects::mount::{Mount, MountSource};
@@ -332,9 +332,14 @@ impl Cluster {
             spec.task.networks.clear();
             on_network(with_labels(spec, &[(POLICY, "move")]), &network)
         });
+        let source: DataSource = source.parse().unwrap();
+        let checkpoint = source.checkpoint.as_ref().map(|name| {
+            source_checkpoint(&self.state(), SHOP, &self.shop.contents(), name).unwrap()
+        });
         let deployment = Deployment {
             branch: Some(Box::new(BranchRequest {
-                source: source.parse().ok(),
+                source: Some(source),
+                checkpoint,
                 ..BranchRequest::default()
             })),
             ..Deployment::default()

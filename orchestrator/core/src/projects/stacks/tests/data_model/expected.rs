@@ -156,15 +156,14 @@ impl Expected {
         }
     }
 
-    /// The value of `--data-from`, and what the branch gets: a named checkpoint, or the live data.
-    pub(super) fn branch(&self, backup: Option<Index>) -> (String, Data) {
-        match backup
-            .filter(|_| !self.named.is_empty())
-            .map(|it| it.get(&self.named))
-        {
-            Some((name, point)) => (format!("{SHOP}@{name}"), point.data.clone()),
-            None => (SHOP.to_owned(), self.data.clone()),
+    /// The value of `--data-from`, and what the branch gets: a named checkpoint, whatever has
+    /// become of the project, or the data of the running one.
+    pub(super) fn branch(&self, backup: Option<Index>) -> Option<(String, Data)> {
+        if let Some(index) = backup.filter(|_| !self.named.is_empty()) {
+            let (name, point) = index.get(&self.named);
+            return Some((format!("{SHOP}@{name}"), point.data.clone()));
         }
+        (self.status == Status::Up).then(|| (SHOP.to_owned(), self.data.clone()))
     }
 
     /// `None` if the event is no restore, or has nothing to return to.

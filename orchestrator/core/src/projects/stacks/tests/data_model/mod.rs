@@ -128,9 +128,10 @@ fn play(events: &[Event]) {
                 cluster.pass_time(cluster::INTERVAL);
                 expected.save(cluster.now());
             }
-            Event::Branch(backup) if is_up => {
-                let (source, data) = expected.branch(backup);
-                assert_eq!(cluster.branch(&source), data, "event {number}: {source}");
+            Event::Branch(backup) => {
+                if let Some((source, data)) = expected.branch(backup) {
+                    assert_eq!(cluster.branch(&source), data, "event {number}: {source}");
+                }
             }
             Event::LoseNode(index) if is_up => {
                 expected.lose_node(&cluster.lose_node_of(KEYS[index]));
@@ -142,7 +143,7 @@ fn play(events: &[Event]) {
             }
             // The project is in no state for these.
             Event::Write | Event::Down | Event::Remove | Event::BackUp | Event::Schedule => {}
-            Event::Branch(_) | Event::LoseNode(_) | Event::LoseCluster => {}
+            Event::LoseNode(_) | Event::LoseCluster => {}
             // These follow below.
             Event::RestoreLast | Event::RestoreNamed { .. } | Event::RestoreAt(_) | Event::Undo => {
             }
