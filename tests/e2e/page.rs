@@ -7,6 +7,7 @@ mod daily;
 mod forward;
 mod http;
 mod inventory;
+mod phone;
 mod project;
 
 use std::fs;

@@ -27,7 +27,7 @@ pub fn in_short(error: &str, image: &str, length: usize) -> String {
         return format!("no such directory on the host: {folder}");
     }
     if let Some(registry) = unreached_registry(line) {
-        return format!("registry cannot be reached: {registry}");
+        return format!("cannot pull from unreachable registry: {registry}");
     }
     cause(line, length)
 }
@@ -43,10 +43,11 @@ fn missing_command(line: &str) -> Option<&str> {
     is_missing.then_some(command)
 }
 
-/// The registry that an engine did not reach: `Get "https://NAME/v2/": dial tcp ...`.
+/// The registry that an engine did not reach: `Get "https://NAME/v2/": dial tcp ...`. containerd
+/// sends `Head`.
 fn unreached_registry(line: &str) -> Option<&str> {
     let (request, _) = line.split_once("\": dial tcp")?;
-    let (_, address) = request.split_once("Get \"http")?;
+    let (_, address) = request.rsplit_once(" \"http")?;
     let (_, name) = address.split_once("://")?;
     name.split_once("/v2/").map(|(name, _)| name)
 }
@@ -103,7 +104,14 @@ mod tests {
                 "Get \"https://registry.example:5000/v2/\": dial tcp: lookup registry.example on \
                  192.0.2.1:53: read: connection refused"
                     .to_owned(),
-                "registry cannot be reached: registry.example:5000",
+                "cannot pull from unreachable registry: registry.example:5000",
+            ),
+            (
+                "failed to resolve reference \"docker.io/library/web:1\": failed to do request: \
+                 Head \"https://registry-1.docker.io/v2/library/web/manifests/1\": dial tcp: \
+                 lookup registry-1.docker.io on 192.0.2.1:53: read: connection refused"
+                    .to_owned(),
+                "cannot pull from unreachable registry: registry-1.docker.io",
             ),
             (
                 "task: non-zero exit (1)\n".to_owned(),

@@ -68,6 +68,8 @@ pub mod update {
     pub const PROGRESS_DEADLINE: &str = "orch.update.progress-deadline";
     /// Makes updates start with one extra task, which gets this share of new connections.
     pub const CANARY: &str = "orch.update.canary";
+    /// Whether the old and the new task of a Compose service may write to its data at once.
+    pub const TWO_WRITERS: &str = "orch.update.two-writers";
 }
 
 /// Labels of a service's rebalancing.

@@ -37,9 +37,19 @@ pub fn option_values<'a>(parts: impl Iterator<Item = &'a String>, names: &str) -
 
 /// Whether a store listens on the `target` port of a container with this image.
 pub fn is_store(image: &str, target: u16) -> bool {
+    is_store_port(target) || is_store_image(image)
+}
+
+/// Whether it is the default port of a store.
+pub fn is_store_port(port: u16) -> bool {
+    PORTS.contains(&port)
+}
+
+/// Whether an image has the name of a store's.
+pub fn is_store_image(image: &str) -> bool {
     let lists = [POSTGRES, REDIS, DATABASES, SEARCH_ENGINES, OTHERS];
     let mut names = lists.into_iter().flat_map(|list| list.split(' '));
-    PORTS.contains(&target) || names.any(|name| name == short_name(image))
+    names.any(|name| name == short_name(image))
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Names;
+
 /// Who has deployed what.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -13,6 +15,9 @@ pub struct Origin {
     pub commit: Option<String>,
     /// The number of the deployment that it returns to, if it is a rollback.
     pub rollback_to: Option<u64>,
+    /// The services of a rollback that leaves the others alone.
+    #[serde(skip_serializing_if = "Names::is_empty")]
+    pub only: Names,
 }
 
 /// How a deployment has ended.
@@ -23,7 +28,7 @@ pub enum Outcome {
     InProgress,
     /// All services that it has changed have served.
     Succeeded,
-    /// A step or an update has failed, or its version has failed its clients soon afterwards.
+    /// A step or an update has failed.
     Failed,
     /// A failure action or a user has undone it.
     RolledBack,

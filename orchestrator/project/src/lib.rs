@@ -25,6 +25,7 @@ pub mod teardown;
 #[cfg(test)]
 mod tests;
 pub mod translate;
+pub mod variables;
 pub mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -277,7 +277,7 @@ impl Plan {
     pub fn baseline(&self, index: usize) -> Baseline {
         let step = &self.steps[index];
         let change = match step.needs.first() {
-            Some(change) if step.is_wait() => &self.steps[*change],
+            Some(change) if step.is_wait() && step.baseline.is_none() => &self.steps[*change],
             Some(_) | None => step,
         };
         change.baseline.clone().unwrap_or_default()

@@ -11,6 +11,7 @@ use crate::images::NextImages;
 use crate::labels::{GENERATION, is_same_anonymous};
 use crate::mounts::{DataTable, Mount, generation_after};
 use crate::protection::Protections;
+use crate::variables::KnownVariables;
 
 /// What the names of the flags begin with that outlive `down`.
 const LASTING_FLAGS: [&str; 2] = ["backup", "recover"];
@@ -41,6 +42,9 @@ pub struct Record {
     pub former_settings: BTreeMap<String, Flags>,
     /// What users have added to each service by hand, until a file sets it.
     pub added_protections: BTreeMap<String, Protections>,
+    /// Where the variables of each service have come from, if its deployment has said so.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub variables: BTreeMap<String, KnownVariables>,
     /// What each mount of each service has.
     pub data: DataTable,
     /// The volumes that its services have declared, including those of its directories.
@@ -180,6 +184,7 @@ impl Record {
             let member = self.services.remove(name);
             let mut flags = self.settings.remove(name).unwrap_or_default();
             self.added_protections.remove(name);
+            self.variables.remove(name);
             if let Some(member) = member.filter(|member| !member.is_one_off()) {
                 self.data.spread_versions(&member.key);
                 self.restored.remove(&member.key);

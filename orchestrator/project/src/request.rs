@@ -8,6 +8,7 @@ use crate::Names;
 use crate::branch::BranchRequest;
 use crate::graph::{Dependencies, Graph};
 use crate::record::Flags;
+use crate::variables::Variables;
 
 /// The input of the [planner](crate::planner).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +119,8 @@ pub struct Deployment {
     pub ended_imports: Names,
     /// The flags to remember for each service.
     pub settings: BTreeMap<String, Flags>,
+    /// Where the variables of each service come from.
+    pub variables: BTreeMap<String, Variables>,
     /// The ID of the project's home node, if it needs one.
     pub home: Option<String>,
     /// The volumes and paths that `x-orch.moved` allows in place of other data.

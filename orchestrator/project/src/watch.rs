@@ -195,8 +195,7 @@ impl Watch {
                 self.closed_since = Some(closed_since);
                 if now.saturating_sub(closed_since) >= limits.deadline {
                     return Readiness::Failed(Failure::new(format!(
-                        "a routed port has accepted no connection within {} s: see \"orchctl why \
-                         {}\"",
+                        "a routed port has not answered within {} s: see \"orchctl why {}\"",
                         limits.deadline.as_secs(),
                         service.name
                     )));

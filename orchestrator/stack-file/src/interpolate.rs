@@ -1,7 +1,7 @@
 //! Variables in values: `$NAME`, `${NAME}`, also with an operator as in `${NAME:-default}`, and
 //! `$$` for the character.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Variables;
 use super::tree::{Diagnostic, Node, Place, Value};
@@ -16,6 +16,8 @@ pub(crate) struct Interpolation<'a> {
     variables: Variables<'a>,
     /// Variables without a value, and where each is used first.
     pub(crate) unset: BTreeMap<String, Place>,
+    /// Variables without a value that have an empty default.
+    emptied: BTreeSet<String>,
     /// Bytes that values may still add.
     pub(crate) room: usize,
     /// Whether a value has needed more than that.
@@ -27,6 +29,7 @@ impl<'a> Interpolation<'a> {
         Self {
             variables,
             unset: BTreeMap::new(),
+            emptied: BTreeSet::new(),
             room: MAX_BYTES,
             is_full: false,
         }
@@ -103,6 +106,9 @@ impl<'a> Interpolation<'a> {
         let value = value.filter(|value| empty_counts || !value.is_empty());
         let mut chars = rest.chars();
         let operator = chars.next();
+        if rest == "-" && value.is_none() {
+            self.emptied.insert(name.to_owned());
+        }
         let mut fill = |text: &str| match has_bare_dollar(text) {
             // Kept as it is, like in `docker stack`: it may be the hash of a password.
             true => Ok(text.to_owned()),
@@ -140,6 +146,22 @@ impl<'a> Interpolation<'a> {
             self.unset.insert(name.to_owned(), place.clone());
         }
         Ok(value.unwrap_or_default())
+    }
+}
+
+/// The variables in a tree that leave a blank if they are not set, because they have no default.
+pub fn variables_without_default(node: &Node) -> BTreeSet<String> {
+    match &node.value {
+        Value::Null => BTreeSet::new(),
+        Value::Text { text, .. } => {
+            let mut interpolation = Interpolation::new(&|_| None);
+            // Whoever fills them in reports the error.
+            drop(interpolation.fill_text(text, &node.place, 0));
+            let unset = interpolation.unset.into_keys();
+            unset.chain(interpolation.emptied).collect()
+        }
+        Value::List(items) => items.iter().flat_map(variables_without_default).collect(),
+        Value::Map(map) => map.values().flat_map(variables_without_default).collect(),
     }
 }
 

@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 pub use env_files::EnvFiles;
 pub use fields::Fields;
+pub use interpolate::variables_without_default;
 pub use tree::{Diagnostic, Map, Node, Place, Value};
 pub use yaml::MAX_BYTES;
 

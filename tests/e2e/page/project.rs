@@ -49,7 +49,11 @@ fn forwarded_ui_shows_a_bad_deployment_and_rolls_it_back() -> Result<()> {
         let _viewer = visit.forward("--role viewer --stack shop", "")?;
         visit.sees_no_secrets_or_actions()?;
         stage.orchctl(manager, &format!("token rm t{}", visit.page.port))?;
-        visit.shows("that the login has ended", ".door", &["orchctl ui"])
+        visit.shows(
+            "that the login has ended",
+            ".door",
+            &["its token was removed"],
+        )
     })
 }
 
@@ -80,7 +84,7 @@ impl Visit<'_> {
         self.browser.click("[data-view=Projects]")?;
         self.shows("the project", ".project.good", &["shop", "running"])?;
         self.browser.click("[data-project=shop]")?;
-        self.shows("its services", ".services", &["shop_db", "shop_web"])?;
+        self.shows("its services", ".services", &["db", "web"])?;
         self.shows("its last backup", "[data-label='Last backup']", &["ago"])?;
         self.shows("its history", ".deployment.good", &["#1", "uid:0"])?;
         self.hides("a rollback to what runs", "[data-action=rollback]")
@@ -101,7 +105,7 @@ impl Visit<'_> {
         let manager = self.stage.host(1)?;
         let request = || {
             https::curl(&manager.address())
-                .arg("https://shop.test")
+                .arg("https://shop.test/?order")
                 .output()
         };
         wait::until("the project to turn red", Duration::from_mins(2), || {
@@ -128,7 +132,7 @@ impl Visit<'_> {
         let audit = "audit --caller ui --result ok";
         self.stage
             .orchctl_until(manager, audit, "all is audited", |log| {
-                contains(log, &["stack.sleep", "stack.wake", "service.update"])
+                contains(log, &["stack.sleep", "stack.wake", "stack.rollback"])
             })?;
         Ok(())
     }

@@ -3,6 +3,7 @@
 const assert = require('assert');
 const { once } = require('events');
 const fs = require('fs');
+const http = require('http');
 const http2 = require('http2');
 const https = require('https');
 const { buffer } = require('stream/consumers');
@@ -12,6 +13,7 @@ const [kind, host, servername, roots, file] = process.argv.slice(1);
 const secureContext = require('tls').createSecureContext({ ca: fs.readFileSync(roots) });
 const target = { host, servername, secureContext, headers: { host: servername } };
 const TIMEOUT = 30000;
+const DELAY = 8000;
 const log = (line) => fs.appendFileSync(file, `${line}\n`);
 const fail = (error) => log(`failed at ${new Date().toISOString()}: ${error.message}`);
 const seen = new Set();
@@ -24,14 +26,16 @@ process.stdin.resume().on('end', () => {
 
 async function repeat(milliseconds, exchange) {
   while (isRunning) {
+    const began = Date.now();
     await exchange().then(() => log('ok'), fail);
+    if (Date.now() - began > DELAY) log('delayed');
     await pause(milliseconds - (Date.now() % milliseconds));
   }
 }
 
 async function check(request, bytes) {
   const [response] = await once(request, 'response');
-  if (!request.reusedSocket) see(`serial ${response.socket.getPeerCertificate().serialNumber}`);
+  if (response.socket.encrypted && !request.reusedSocket) see(`serial ${response.socket.getPeerCertificate().serialNumber}`);
   const text = await buffer(response);
   assert(response.statusCode == 200, `${response.statusCode} ${text}`);
   const body = JSON.parse(text);
@@ -40,14 +44,17 @@ async function check(request, bytes) {
   see(`task ${body.task}`);
 }
 
-function post(agent) {
-  const request = https.request({ ...target, agent, method: 'POST', timeout: TIMEOUT });
+function post(agent, protocol = https, where = target) {
+  const request = protocol.request({ ...where, agent, method: 'POST', timeout: TIMEOUT });
   request.on('timeout', () => request.destroy(new Error('timeout')));
   return check(request.end('order'), 5);
 }
 
 const kinds = {
   fresh: () => repeat(100, () => post(false)),
+
+  // NAME is a published port.
+  plain: () => repeat(100, () => post(false, http, { host, port: servername })),
 
   // The requests come in bursts, so the proxy needs several connections to the service.
   pooled() {

@@ -121,7 +121,7 @@ fn deploy(stage: &Stage, project: &Project, version: &BadVersion, replicas: u8) 
             stage,
             &format!("service update -d --image {image} {site}_web"),
         )?;
-        shows(stage, &format!("why {site}_web"), &["update paused"])?;
+        shows(stage, &format!("why {site}_web"), &["paused"])?;
     } else {
         expected.push("rollback 1");
     }

@@ -6,6 +6,7 @@ mod changes;
 mod client;
 mod deployments;
 mod laptop;
+mod loading;
 mod middlewares;
 mod production;
 mod reboot;

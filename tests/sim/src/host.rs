@@ -27,6 +27,7 @@ use super::{Check, Violation, ensure};
 
 /// An action that a host asks the simulated world for.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most wishes are reports")]
 pub(super) enum Wish {
     /// Send this report to the managers.
     Report(TaskReport),

@@ -74,6 +74,7 @@ pub fn run(
         }
         Suite::Proxies => {
             lab::proxies::prepare()?;
+            lab::proxies::GUNICORN.prepare()?;
             for program in programs {
                 let names = program.tests(filter)?;
                 download_for(suite, &names)?;

@@ -7,6 +7,7 @@ use orch_project::history::{Change, Origin, Outcome};
 use orch_project::plan::{Kind, Plan};
 use orch_project::record::Record;
 use orch_project::request::Request;
+use orch_project::variables::VariableChoice;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -109,6 +110,8 @@ pub struct Preview {
     pub warnings: Vec<String>,
     /// If there are any, the request would change nothing.
     pub refusals: Vec<Refusal>,
+    /// The running jobs that it would end. It gets 409 until they have ended by themselves.
+    pub awaited_jobs: Names,
 }
 
 /// Why one object of a request cannot be deployed.
@@ -142,6 +145,10 @@ pub struct Deployment {
 pub struct RollbackRequest {
     /// The deployment; by default the last one that succeeded before the newest.
     pub number: Option<u64>,
+    /// The services to take back; none for all.
+    pub services: Names,
+    /// Needed if variables differ that the Compose files do not have.
+    pub variables: Option<VariableChoice>,
 }
 
 /// Its response.
@@ -154,6 +161,10 @@ pub struct RollbackAccepted {
     pub origin: Origin,
     /// The services that it changes.
     pub services: Names,
+    /// What it changes about each of them.
+    pub changes: BTreeMap<String, BTreeSet<Change>>,
+    /// The variables that the request's choice has decided about.
+    pub variables: Names,
     /// A sentence for each service that it leaves alone.
     pub notices: Vec<String>,
 }

@@ -217,7 +217,12 @@ impl Merger {
     }
 }
 
-fn event(state: &Store, TaskLines { task, node, lines }: TaskLines) -> LogEvent {
+fn event(
+    state: &Store,
+    TaskLines {
+        task, node, lines, ..
+    }: TaskLines,
+) -> LogEvent {
     let (service_id, service) = match &task.owner {
         TaskOwner::Service { id, name, .. } => (id.to_string(), name.clone()),
         TaskOwner::Attachment { .. } => Default::default(),

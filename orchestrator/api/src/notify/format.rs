@@ -6,8 +6,9 @@ use std::time::Duration;
 use http::Request;
 use http::header::CONTENT_TYPE;
 use orch_api_types::orch;
+use orch_api_types::text::short_list;
 use orch_core::base::time::Timestamp;
-use orch_core::monitoring::notify::{Alert, Message};
+use orch_core::monitoring::notify::{Alert, Message, by_cause};
 use orch_core::monitoring::problems::{Kind, Severity};
 use orch_core::objects::Receiver;
 use orch_core::objects::receiver::Format;
@@ -83,7 +84,7 @@ pub fn request(
 
 /// `orchd (ops): 2 new problems, 1 resolved`.
 fn title(receiver: &str, message: &Message) -> String {
-    let started = message.started.len();
+    let started = by_cause(&message.started).len();
     let counts = [
         (
             started,
@@ -93,8 +94,8 @@ fn title(receiver: &str, message: &Message) -> String {
                 "new problems"
             },
         ),
-        (message.resolved.len(), "resolved"),
-        (message.ongoing.len(), "ongoing"),
+        (by_cause(&message.resolved).len(), "resolved"),
+        (by_cause(&message.ongoing).len(), "ongoing"),
     ];
     let counts = counts
         .iter()
@@ -112,29 +113,53 @@ fn escape(text: &str) -> String {
     text.replace('`', "'").replace('@', "@\u{200b}")
 }
 
-/// As many problems as fit, and then as many of their details as fit.
+/// One cause in a message.
+struct Entry {
+    short: String,
+    /// With the details, if it is new.
+    long: Option<String>,
+}
+
+/// The worst of these problems has the first line, and the others follow in one more.
+fn entry(state: &State, alerts: &[&Alert], label: Option<&str>) -> Entry {
+    let first = render(state, &alerts[0].problem);
+    let others = Vec::from_iter(
+        alerts[1..]
+            .iter()
+            .map(|it| render(state, &it.problem).summary),
+    );
+    let also = match Vec::from_iter(others.iter().map(String::as_str))[..] {
+        [] => String::new(),
+        ref summaries => format!("\n  Also: {}", short_list(summaries)),
+    };
+    let severity = first.severity.to_uppercase();
+    let long = format!(
+        "{severity} {}{also}\n  See: {}",
+        first.sentence(),
+        first.command
+    );
+    Entry {
+        short: format!("{} {}{also}", label.unwrap_or(&severity), first.summary),
+        long: label.is_none().then_some(long),
+    }
+}
+
+/// As many entries as fit, and then as many of their details as fit.
 fn text(state: &State, message: &Message, escape: fn(&str) -> String) -> String {
-    let started = message.started.iter().map(|alert| {
-        let problem = render(state, &alert.problem);
-        let label = problem.severity.to_uppercase();
-        let long = format!("{label} {}\n  See: {}", problem.sentence(), problem.command);
-        (format!("{label} {}", problem.summary), Some(long))
-    });
-    let resolved = message.resolved.iter().map(|alert| ("RESOLVED", alert));
-    let others = resolved.chain(message.ongoing.iter().map(|alert| ("ONGOING", alert)));
-    let others = others.map(|(label, alert)| {
-        (
-            format!("{label} {}", render(state, &alert.problem).summary),
-            None,
-        )
-    });
-    let entries = Vec::from_iter(started.chain(others));
+    let mut entries = Vec::new();
+    for (alerts, label) in [
+        (&message.started, None),
+        (&message.resolved, Some("RESOLVED")),
+        (&message.ongoing, Some("ONGOING")),
+    ] {
+        entries.extend(by_cause(alerts).iter().map(|it| entry(state, it, label)));
+    }
     let mut room = MAX_TEXT_BYTES;
     let mut takes = |bytes: usize| room.checked_sub(bytes).map(|rest| room = rest).is_some();
-    let short = entries.iter().map(|(short, _)| escape(short));
+    let short = entries.iter().map(|entry| escape(&entry.short));
     let mut lines = Vec::from_iter(short.take_while(|line| takes(line.len() + 1)));
-    for (line, (_, long)) in lines.iter_mut().zip(&entries) {
-        if let Some(long) = long.as_deref().map(escape)
+    for (line, entry) in lines.iter_mut().zip(&entries) {
+        if let Some(long) = entry.long.as_deref().map(escape)
             && takes(long.len() - line.len())
         {
             *line = long;
@@ -192,13 +217,13 @@ mod tests {
 
     fn for_slack(count: usize, detail: &str) -> String {
         let (since, seen_at) = Default::default();
-        let alert = Alert {
-            problem: Problem::new(Kind::ServiceDown, "web", detail),
+        let alert = |number: usize| Alert {
+            problem: Problem::new(Kind::ServiceDown, format!("{number:03}"), detail),
             since,
             seen_at,
         };
         let message = Message {
-            started: vec![alert; count],
+            started: (0..count).map(alert).collect(),
             ..Message::default()
         };
         text(&State::default(), &message, escape)
@@ -208,7 +233,7 @@ mod tests {
     fn users_text_is_neither_markup_nor_a_line_of_its_own() {
         assert_eq!(
             for_slack(1, "```\n<!here> @all"),
-            "CRITICAL Service web is down: ''' &lt;!here&gt; @\u{200b}all\n  See: orchctl why web"
+            "CRITICAL Service 000 is down: ''' &lt;!here&gt; @\u{200b}all\n  See: orchctl why 000"
         );
     }
 

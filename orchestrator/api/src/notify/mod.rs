@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_core::monitoring::notify::{self, Failure, Message, Outbox};
-use orch_core::monitoring::problems::{self, Problem};
+use orch_core::monitoring::problems::Findings;
 use orch_core::objects::Receiver;
 use orch_core::store::State;
 use orchd_cluster::manager::{ManagerHandle, now};
@@ -70,10 +70,10 @@ async fn lead(control: Control) -> Option<()> {
         let mut pause = PAUSE;
         if let Ok(usage) = manager.usage().await {
             let began = Instant::now();
-            let search = move || problems::all(&state, usage.reports(), now());
+            let search = move || Findings::of(&state, usage.reports(), now());
             let search = || observe_now("notifications", search);
-            if let Ok(Ok(problems)) = tokio::task::spawn_blocking(search).await {
-                found.send_replace(Arc::new(problems));
+            if let Ok(Ok(findings)) = tokio::task::spawn_blocking(search).await {
+                found.send_replace(Arc::new(findings));
             }
             pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE, LONGEST_PAUSE);
         }
@@ -86,14 +86,14 @@ async fn lead(control: Control) -> Option<()> {
 async fn inform(
     manager: ManagerHandle,
     mut receiver: Receiver,
-    mut found: watch::Receiver<Arc<Vec<Problem>>>,
+    mut found: watch::Receiver<Arc<Findings>>,
 ) {
     let mut outbox = Outbox::resume(&receiver, now());
     while found.changed().await.is_ok() {
         let _round = Round::begin();
-        let problems = Arc::clone(&found.borrow_and_update());
+        let findings = Arc::clone(&found.borrow_and_update());
         // A leader that has lost its quorum, and does not know that yet, stays silent.
-        if let Some(message) = outbox.poll(&problems, now())
+        if let Some(message) = outbox.poll(&findings, now())
             && let Ok(state) = manager.current().await
         {
             match send(&state, &receiver, &message).await {

@@ -103,9 +103,11 @@ async fn details(
         .earlier_operations
         .into_iter()
         .chain(volume.last_operation);
-    let history = outcomes.rev().map(|outcome| orch::VolumeOutcome {
-        message: Audience::of(&caller).error(&outcome.message),
-        ..outcome
+    let history = outcomes.rev().map(|mut outcome| {
+        if !outcome.succeeded {
+            outcome.message = Audience::of(&caller).error(&outcome.message);
+        }
+        outcome
     });
     let mut details = Details {
         may_list: may_call(&caller, "GET /volumes/{name}/snapshots"),

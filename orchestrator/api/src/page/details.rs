@@ -217,8 +217,8 @@ fn service_settings(state: &Store, service: &Service) -> Settings {
         .filter_map(|entry| entry.split('=').next());
     let update = spec.update.clone().unwrap_or_default();
     let order = match update.order {
-        UpdateOrder::StopFirst => "stop-first",
-        UpdateOrder::StartFirst => "start-first",
+        UpdateOrder::StartFirst if spec.one_writer().is_none() => "start-first",
+        UpdateOrder::StartFirst | UpdateOrder::StopFirst => "stop-first",
     };
     let restart = match task.restart.as_ref().map(|policy| policy.condition) {
         Some(RestartCondition::None) => "none",

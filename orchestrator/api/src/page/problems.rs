@@ -44,7 +44,8 @@ impl<'a> Problems<'a> {
             .collect()
     }
 
-    /// Services and failing routes come first, then data. Other problems are only warnings.
+    /// Services and failing routes come first, then lost nodes, then data. Other problems are only
+    /// warnings.
     fn leading(&self) -> Option<&Problem> {
         let affects_clients = |problem: &&Problem| {
             let kind = problem.key.kind;
@@ -53,6 +54,7 @@ impl<'a> Problems<'a> {
         self.all
             .iter()
             .find(affects_clients)
+            .or_else(|| self.all.iter().find(|it| it.key.kind == Kind::NodeNotReady))
             .or_else(|| self.about(Subject::Volume).next())
             .or_else(|| self.about(Subject::SwarmBackup).next())
     }
@@ -94,7 +96,8 @@ impl<'a> Problems<'a> {
         for problem in self.all.iter().filter(|problem| Some(*problem) != leading) {
             let kind = problem.key.kind;
             if kind.subject() != Subject::Service {
-                let group = (kind.severity(), kind, render(self.state, problem).detail);
+                let rank = (kind.severity(), kind != Kind::NodeNotReady);
+                let group = (rank, kind, render(self.state, problem).detail);
                 groups.entry(group).or_default().push(&problem.key.object);
             }
         }
@@ -156,6 +159,10 @@ mod tests {
         assert_eq!(problems.headline(3).unwrap(), backup);
         assert!(problems.warnings().is_empty());
         assert_eq!(problems.other_services(), None);
+        problems
+            .all
+            .push(Problem::new(Kind::NodeNotReady, "n2", ""));
+        assert_eq!(problems.headline(3).unwrap(), "Node n2 is not ready.");
         let failing = Problem::new(Kind::HttpRouteFailing, "shop.test", "");
         problems.all.push(failing);
         assert!(problems.headline(3).unwrap().contains("shop.test"));

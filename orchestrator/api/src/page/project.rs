@@ -6,12 +6,14 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{HeaderMap, StatusCode};
-use orch_api_types::orch::{self, SleepPhase};
+use orch_api_types::orch::{self, RollbackRequest, SleepPhase};
 use orch_api_types::text::{printable, short_list};
-use orch_core::control::stack::{PreparedRollback, Rollback, current_stack};
+use orch_core::control::stack::{PreparedRollback, current_stack};
 use orch_core::control::{Command, ControlError};
 use orch_core::store::State as Store;
+use orch_project::hint;
 use orch_project::history::Outcome;
+use orch_project::variables::VariableChoice;
 use orchd_cluster::manager::now;
 use serde::{Deserialize, Serialize};
 
@@ -142,19 +144,22 @@ fn row(state: &Store, caller: &Caller, stack: &str, deployment: orch::Deployment
     }
 }
 
+/// The question names the variables that it keeps, so its answer is the user's choice.
+fn request(number: u64) -> RollbackRequest {
+    RollbackRequest {
+        number: Some(number),
+        variables: Some(VariableChoice::Keep),
+        ..RollbackRequest::default()
+    }
+}
+
 fn prepare(
     state: &Store,
     caller: &Caller,
     stack: &str,
     number: u64,
 ) -> Result<PreparedRollback, ControlError> {
-    let rollback = Rollback {
-        stack: stack.to_owned(),
-        number: Some(number),
-        actor: caller.actor().clone(),
-        user: caller.identity().name.clone(),
-    };
-    rollback.prepare(state)
+    history::rollback_of(caller, stack.to_owned(), request(number)).prepare(state)
 }
 
 fn target(params: &Params) -> Result<u64, ApiError> {
@@ -179,6 +184,17 @@ async fn preview(
         let services = short_list(&services);
         format!("Restores the images, files and container settings of {services}.")
     }];
+    if !rollback.variables.is_empty() {
+        let names = Vec::from_iter(rollback.variables.iter().map(String::as_str));
+        let command = hint::compose(
+            &name,
+            &format!("rollback {} --variables restore", target(&params)?),
+        );
+        effects.push(format!(
+            "Keeps today's values of {}. To restore them too, run \"{command}\" instead.",
+            short_list(&names)
+        ));
+    }
     effects.extend(rollback.notices.iter().map(|notice| format!("{notice}.")));
     effects.extend(WHAT_STAYS.map(str::to_owned));
     Ok(Json(Preview {
@@ -204,7 +220,7 @@ async fn roll_back(
         let message = format!("{name} has changed meanwhile. Cancel, and look again.");
         return Err(ApiError::new(StatusCode::CONFLICT, message));
     }
-    history::roll_back(&manager, &caller, name, Some(number)).await?;
+    history::roll_back(&manager, &caller, name, request(number)).await?;
     Ok(())
 }
 

@@ -33,9 +33,11 @@ pub fn outages(routes: &[HttpRoute]) -> BTreeMap<&str, &str> {
 }
 
 /// The keys are numbers, because they are sent unescaped, and two routes can have one name.
-pub fn parts(routes: &[HttpRoute]) -> impl Iterator<Item = (String, Value)> {
+pub fn parts(state: &State, routes: &[HttpRoute]) -> impl Iterator<Item = (String, Value)> {
     routes.iter().enumerate().map(|(number, route)| {
+        let service = state.service_by_name(&route.service);
         let (word, tone) = match route.expires_at {
+            _ if service.is_some_and(|service| service.is_off()) => ("stopped", "idle"),
             _ if !route.outage.is_empty() => ("failing", "bad"),
             _ if !route.problem.is_empty() => ("problem", "bad"),
             None => ("pending", "busy"),

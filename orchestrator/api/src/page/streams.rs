@@ -8,6 +8,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anstream::adapter::strip_str;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -19,6 +20,7 @@ use orch_core::control::{find_service, task_name};
 use orch_core::store::State as Store;
 use orchd_cluster::manager::now;
 use orchd_node::engine::LogText;
+use serde::Serialize;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -28,7 +30,7 @@ use super::view::View;
 use crate::access::caller::Caller;
 use crate::context::Api;
 use crate::error::ApiError;
-use crate::peers::logs::{self, Selection, Source, TaskLines, Wish};
+use crate::peers::logs::{self, Author, Selection, Source, TaskLines, Wish};
 use crate::wire::extract::{Params, Path};
 
 /// Pages that may be open at the same time, and logs.
@@ -183,21 +185,42 @@ async fn logs(
     Ok(ticket.answer(lines.chain(stream::iter(end))))
 }
 
-/// The lines that have the lowercase text `search`.
+/// A line of a log, or a part of a long one.
+#[derive(Serialize)]
+struct Entry<'a> {
+    task: &'a str,
+    host: &'a str,
+    time: &'a str,
+    stderr: bool,
+    text: &'a str,
+    /// Whether the task's next entry is the rest of this line.
+    continues: bool,
+}
+
+/// The lines that have the lowercase text `search`, and the notices about lines that are missing.
 fn log_lines(state: &Store, lines: &TaskLines, search: &str) -> String {
     let task = task_name(state, &lines.task);
     let node = state.node(&lines.node);
     let host = node.map_or(lines.node.as_str(), |node| node.name());
-    let line = |LogText {
-                    time, stderr, text, ..
-                }: &LogText| {
-        let text = String::from_utf8_lossy(text);
-        let text = text.trim_end_matches(['\r', '\n']);
-        let line =
-            || json!({"task": task, "host": host, "time": time, "stderr": stderr, "text": text});
-        (search.is_empty() || text.to_lowercase().contains(search)).then(|| format!("{}\n", line()))
+    let entry = |line: &LogText| {
+        let text = String::from_utf8_lossy(&line.text);
+        let entry = Entry {
+            task: &task,
+            host,
+            time: &line.time,
+            stderr: line.stderr,
+            text: text.trim_end_matches(['\r', '\n']),
+            continues: search.is_empty() && !text.ends_with('\n'),
+        };
+        let is_wanted = lines.author == Author::Orchd || shows(entry.text, search);
+        is_wanted.then(|| format!("{}\n", json!(entry)))
     };
-    lines.lines.iter().filter_map(line).collect()
+    lines.lines.iter().filter_map(entry).collect()
+}
+
+/// Whether a line has the lowercase text `search` as the page shows it, without color codes.
+fn shows(line: &str, search: &str) -> bool {
+    search.is_empty() || strip_str(line).to_string().to_lowercase().contains(search)
 }
 
 #[cfg(test)]
@@ -205,6 +228,13 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+
+    #[test]
+    fn search_finds_text_across_color_codes() {
+        let line = "\x1b[31mERROR\x1b[0m: disk full";
+        assert!(shows(line, "error: disk"));
+        assert!(!shows(line, "31m"));
+    }
 
     #[test]
     fn browser_gets_the_whole_view_first_and_then_only_differences() {

@@ -93,7 +93,7 @@ pub fn of(
         .chain(hosts)
         .chain(services)
         .chain(addresses.into_iter().map(floating_ip))
-        .chain(routes::parts(&routes))
+        .chain(routes::parts(state, &routes))
         .chain(super::volumes::parts(state, audience));
     parts.map(|(key, part)| (key, part.to_string())).collect()
 }
@@ -126,7 +126,7 @@ fn words_for(condition: Condition) -> (&'static str, &'static str) {
         Condition::Stopped => ("stopped", "idle"),
         Condition::Starting => ("starting", "busy"),
         Condition::Updating => ("updating", "busy"),
-        Condition::Paused => ("paused", "bad"),
+        Condition::Paused => ("update failed", "bad"),
         Condition::Degraded => ("degraded", "bad"),
         Condition::Down => ("down", "bad"),
         Condition::Failed => ("failed", "bad"),

@@ -68,6 +68,8 @@ pub use services::service::{
 pub(crate) use services::sleep::begin_phase;
 pub use services::stopped::stays_stopped;
 pub use services::task::report_tasks;
+#[cfg(test)]
+pub(crate) use services::trial::resume as resume_update;
 pub use token::{Expiry, TokenCommand, TokenUpdate, find_token, is_use_due};
 pub use volumes::volume::{accept_volumes, revert_volumes};
 pub use volumes::volume_lifecycle::{VolumeCommand, check_volume_removal};

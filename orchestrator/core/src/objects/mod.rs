@@ -29,9 +29,10 @@ mod volumes;
 pub use networks::{ban, encryption, floating, network};
 pub use nodes::node;
 use nodes::{host_ranges, host_rules, host_volumes};
-use services::{balance, stats, trial};
+use services::{balance, stats, trial, writers};
 pub use services::{credentials, history, job, project_data, schedule, service, sleep, stack};
 pub use swarm::{backup_schedule, cluster, problem, receiver, token, writer};
+pub use tasks::answer;
 pub use tasks::task;
 use tasks::{attachment, container, data, image, replacement, sidecar, status, template_values};
 use volumes::claim;
@@ -86,6 +87,7 @@ pub use template_values::template_values;
 pub use token::Token;
 pub use trial::Trial;
 pub use volume::Volume;
+pub use writers::OneWriter;
 
 use crate::base::time::Timestamp;
 

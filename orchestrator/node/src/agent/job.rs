@@ -1,12 +1,14 @@
 //! One task on this node: its status, its container, and the work for it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use orch_core::base::ids::TaskId;
 use orch_core::base::time::Timestamp;
+use orch_core::cluster::dispatch::Assignment;
 use orch_core::objects::Task;
+use orch_core::objects::answer::keep_best;
 use orch_core::objects::options::primary::{PrimaryAnswer, PrimaryCheck};
 use orch_core::objects::task::TaskStatus;
 use orch_core::tasks::agent::hooks::{HookedTask, keep_error};
@@ -24,7 +26,7 @@ use super::executor::{Executor, Subject};
 use super::hooks::{HookProgress, HooksEnded};
 use super::inheritance::Bequest;
 use super::primary::{Probe, Target};
-use super::readiness::{OpenPort, Readiness};
+use super::readiness::{self, Finding, PortResult, Readiness, SurveyTarget, Worker};
 use super::task_process::TaskProcess;
 
 /// What this node has to do with one task.
@@ -43,7 +45,8 @@ pub(super) struct Job {
     saving: Option<Saving>,
     /// Runs the primary check.
     probe: Option<Probe>,
-    pub readiness: Readiness,
+    readiness: Readiness,
+    survey: Option<Worker<SurveyTarget>>,
     pub hooks: HookProgress,
     /// See [`TaskStatus::inherited_at`].
     pub inherited_at: Option<Timestamp>,
@@ -76,6 +79,7 @@ impl Job {
             saving: None,
             probe: None,
             readiness: Readiness::default(),
+            survey: None,
             hooks: HookProgress::default(),
             inherited_at: None,
         }
@@ -103,8 +107,10 @@ impl Job {
             return Step::Act(Action::Start);
         }
         let mut container = self.container.clone();
-        if let (Some(container), Some(port)) = (&mut container, self.readiness.closed_port()) {
-            container.awaiting_port(port);
+        if let (Some(container), Some((port, answer))) =
+            (&mut container, self.readiness.closed_port())
+        {
+            container.awaiting_port(port, answer);
         }
         let step = agent::next(self.task.as_ref(), &self.status, container.as_ref());
         sidecars.adjust(id, step, &self.status, container.as_ref())
@@ -131,19 +137,61 @@ impl Job {
         self.hooks.before(step, hooked, &executor.hooks, ends)
     }
 
-    /// Starts, replaces or ends the probe of its routed ports.
+    /// Starts, replaces or ends the probes of its ports.
     pub fn follow_ports(
         &mut self,
-        awaited: Option<&BTreeSet<u16>>,
-        results: &mpsc::Sender<OpenPort>,
+        assignment: &Assignment,
+        results: &mpsc::Sender<PortResult>,
+        outbox: &mut BTreeMap<TaskId, TaskStatus>,
     ) {
-        if let (Some(awaited), Some(task), Some(container)) = (awaited, &self.task, &self.container)
+        let both = self.task.as_ref().zip(self.container.as_ref());
+        let Some((task, container)) = both else {
+            (self.readiness, self.survey) = (Readiness::default(), None);
+            return;
+        };
+        let process = TaskProcess::new(task, container);
+        // A health check knows better than a request for any page.
+        let has_check = !matches!(
+            container.state,
+            ContainerState::Running {
+                health: Health::Unchecked,
+                ..
+            }
+        );
+        if let Some((awaited, process)) =
+            assignment.awaited_ports.get(&task.id).zip(process.as_ref())
             && self.status.state < TaskState::Running
-            && let Some(process) = TaskProcess::new(task, container)
         {
-            self.readiness.follow(process, awaited, results);
+            let demands = assignment.demands.get(&task.id).filter(|_| !has_check);
+            self.readiness
+                .follow(process, awaited, demands.map(|it| &it.0), results);
         } else {
             self.readiness = Readiness::default();
+        }
+        let survey = assignment.surveys.get(&task.id).cloned();
+        let target = process.zip(survey).map(|(process, mut survey)| {
+            for port in survey.ports.values_mut().filter(|_| has_check) {
+                port.request = None;
+            }
+            SurveyTarget { process, survey }
+        });
+        // Also after a report that the managers have lost.
+        if target.is_some()
+            && self.status.answers.is_some()
+            && self.status.answers != task.status.answers
+        {
+            outbox.insert(task.id.clone(), self.status.clone());
+        }
+        readiness::follow_survey(&mut self.survey, target, results);
+    }
+
+    /// Takes the result of such a probe.
+    pub fn note_finding(&mut self, finding: Finding) {
+        match finding {
+            Finding::Port { port, answer } => self.readiness.note(port, answer),
+            Finding::Surveyed(answers) => {
+                keep_best(self.status.answers.get_or_insert_default(), &answers)
+            }
         }
     }
 
@@ -246,6 +294,7 @@ impl Job {
         );
         keep_error(&self.status, &mut status);
         status.primary_answer = self.status.primary_answer;
+        status.answers.clone_from(&self.status.answers);
         status.inherited_at = self.inherited_at.or(self.status.inherited_at);
         self.status = status.clone();
         outbox.insert(id.clone(), status);

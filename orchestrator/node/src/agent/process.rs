@@ -2,6 +2,7 @@
 
 use std::io;
 
+use orch_core::objects::answer::Answer;
 use orch_core::objects::mount::MountSource;
 use orch_core::objects::task::{ContainerStatus, TaskStatus};
 use orch_core::tasks::task_state::TaskState;
@@ -41,6 +42,7 @@ pub(super) fn status_after_exit(job: &Job, is_unfit: bool) -> Option<TaskStatus>
             pid: 0,
             is_away: true,
             closed_port: None,
+            port_answer: Answer::Refused,
             ..container.clone()
         }),
         ..job.status.clone()

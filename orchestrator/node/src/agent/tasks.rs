@@ -31,7 +31,7 @@ use super::job::{Job, Work, unknown};
 use super::observer::{Look, Observation, Observer};
 use super::primary::Probe;
 use super::process;
-use super::readiness::OpenPort;
+use super::readiness::PortResult;
 use crate::engine::EngineError;
 
 /// Pause before an action that did not succeed is tried again.
@@ -72,9 +72,9 @@ pub struct Tasks {
     /// The results of primary checks.
     answers: mpsc::Receiver<(TaskId, PrimaryAnswer)>,
     answer_sender: mpsc::Sender<(TaskId, PrimaryAnswer)>,
-    /// The results of the probes of routed ports.
-    open_ports: mpsc::Receiver<OpenPort>,
-    port_sender: mpsc::Sender<OpenPort>,
+    /// The results of the probes of ports.
+    port_results: mpsc::Receiver<PortResult>,
+    port_sender: mpsc::Sender<PortResult>,
     hook_ends: mpsc::Receiver<HooksEnded>,
     hook_sender: mpsc::Sender<HooksEnded>,
 }
@@ -102,9 +102,9 @@ impl Loop for Tasks {
                         job.report_answer(Some(answer), &mut self.outbox);
                     }
                 }
-                Some(OpenPort { task, port }) = self.open_ports.recv() => {
+                Some(PortResult { task, finding }) = self.port_results.recv() => {
                     if let Some(job) = self.jobs.get_mut(&task) {
-                        job.readiness.open.insert(port);
+                        job.note_finding(finding);
                         self.advance(&task);
                     }
                 }
@@ -152,7 +152,7 @@ impl Tasks {
         host: watch::Receiver<Status>,
     ) -> Self {
         let (answer_sender, answers) = mpsc::channel(64);
-        let (port_sender, open_ports) = mpsc::channel(64);
+        let (port_sender, port_results) = mpsc::channel(64);
         let (hook_sender, hook_ends) = mpsc::channel(64);
         Self {
             executor,
@@ -171,7 +171,7 @@ impl Tasks {
             looks: BTreeSet::new(),
             answers,
             answer_sender,
-            open_ports,
+            port_results,
             port_sender,
             hook_ends,
             hook_sender,
@@ -436,7 +436,7 @@ impl Tasks {
         }
         let start = |target| Probe::start(target, &self.executor, &self.answer_sender);
         job.follow_check(assignment.primary_checks.get(id), start, &mut self.outbox);
-        job.follow_ports(assignment.awaited_ports.get(id), &self.port_sender);
+        job.follow_ports(&assignment, &self.port_sender, &mut self.outbox);
         while matches!(job.work, Work::Idle) {
             let saving = job.save_log(&self.executor);
             let Ok(step) = panics::contain_now(|| job.next_step(id, &self.sidecars)) else {

@@ -71,8 +71,8 @@ pub use projects::compose_deployed::{
 };
 pub use projects::compose_local::{ComposeBuild, ComposeConfig, ComposePull, ComposePush};
 pub use projects::stack::{
-    ComposeFiles, HistoryFlags, ResolveImage, RollbackTarget, StackCommand, StackDeploy,
-    StackPrune, StackPs, StackVerb,
+    ComposeFiles, HistoryFlags, ResolveImage, RollbackTarget, RollbackVariables, StackCommand,
+    StackDeploy, StackPrune, StackPs, StackVerb,
 };
 pub use schedule::{ScheduleFlags, ServiceRebalance, ServiceRun};
 pub use service::{

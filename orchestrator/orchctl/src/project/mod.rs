@@ -318,7 +318,7 @@ impl Project {
             }
             keys["volumes"] = self.write_mounts(name, plan, &mut root["volumes"])?;
             placements[name].write(&mut keys["deploy"]);
-            self.write_routes(name, plan, &mut keys);
+            routes::write(&mut keys);
             self.write_permissions(&mut keys);
             ports::write_addresses(&mut keys);
             container::keep_unset_variables(&mut keys);

@@ -115,8 +115,17 @@ pub fn unsaved(project: &Project, services: &BTreeMap<&str, Ties<'_>>) -> Option
     let without = services
         .iter()
         .filter(|(name, ties)| !ties.has_backup && !project.declines_backups(name));
-    let names = BTreeSet::from_iter(without.flat_map(|(_, ties)| ties.data.iter().copied()));
-    list("Without a backup (see up --backup)", &Vec::from_iter(names))
+    // An anonymous volume is known only by its path in the container.
+    let names = BTreeSet::from_iter(without.flat_map(|(service, ties)| {
+        ties.data
+            .iter()
+            .map(move |name| match name.starts_with('/') {
+                true => format!("{name} of {service}"),
+                false => (*name).to_owned(),
+            })
+    }));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    list("Without a backup (see up --backup)", &names)
 }
 
 fn list(title: &str, names: &[&str]) -> Option<String> {

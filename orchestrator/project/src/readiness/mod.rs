@@ -63,6 +63,12 @@ pub fn judge(service: &ServiceView, baseline: &Baseline, goal: Goal) -> Readines
             reached,
             message: format!("{summary} (monitoring the new version)"),
         })
+    } else if is_reached && goal == Goal::Ready && service.is_recovering {
+        Readiness::Waiting(Wait {
+            kind: WaitKind::InProgress,
+            reached,
+            message: format!("{summary} (monitoring it after a crash)"),
+        })
     } else if is_reached && !(goal == Goal::Converged && (is_rolling || has_surplus)) {
         Readiness::Ready(summary)
     } else {

@@ -28,6 +28,8 @@ pub struct ServiceView {
     pub has_probation: bool,
     /// What a new routed service must pass, since no update monitors it.
     pub first_start: Option<FirstStart>,
+    /// Whether a replica has crashed since the command began, and has not lasted since.
+    pub is_recovering: bool,
     /// Whether it has an HTTP route, and so is not done when its tasks exit with 0.
     pub is_routed: bool,
     /// Why sleep keeps it from starting.
@@ -121,7 +123,7 @@ pub struct TaskView {
     pub exit_code: Option<i64>,
     /// Its health, if its check only reports.
     pub health: Option<Check>,
-    /// Whether its process runs, but a routed port is still closed. Only the leader knows this.
+    /// Whether its process runs, but a port does not answer yet. Only the leader knows this.
     pub awaits_port: bool,
     /// Its shortened error; empty without one.
     pub error: String,
@@ -211,6 +213,17 @@ impl ServiceView {
             live: self.ids(|task| !task.has_ended()),
             ..Baseline::default()
         }
+    }
+
+    /// The IDs of the failed tasks that have a successor.
+    pub fn restarted_tasks(&self) -> Names {
+        let successors = self
+            .tasks
+            .iter()
+            .filter(|it| it.is_current && it.is_wanted());
+        let live = successors.filter(|task| !task.has_ended());
+        let replicas = Names::from_iter(live.map(|task| task.replica.clone()));
+        self.ids(|task| task.state == State::Failed && replicas.contains(&task.replica))
     }
 
     /// Whether `stop` changes it. A job that has ended keeps its result and its log, and a

@@ -3,18 +3,21 @@ x-busybox: &busybox
   stop_signal: SIGKILL
   restart: always
 services:
-  # Responds to each request with $STATUS.
+  # Responds with $STATUS to each request that has a query. A probe has none.
   web:
     <<: *busybox
     environment:
-      STATUS: ${STATUS:-200}
       PASSWORD: swordfish
     command:
       - sh
       - -c
       - |
         mkdir -p /www/cgi-bin; cd /www
-        printf '#!/bin/sh\nprintf "HTTP/1.0 %s Test\\r\\n\\r\\n"' "$$STATUS" >cgi-bin/index.cgi
+        cat >cgi-bin/index.cgi <<'END'
+        #!/bin/sh
+        [ -n "$$QUERY_STRING" ] && status=${STATUS:-200} || status=200
+        printf 'HTTP/1.0 %s Test\r\n\r\n' $$status
+        END
         chmod +x cgi-bin/index.cgi; exec httpd -f
     deploy:
       labels: {orch.http.80.hosts: shop.test, orch.http.80.middlewares: packed}

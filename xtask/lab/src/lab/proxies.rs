@@ -10,6 +10,7 @@ use anyhow::Result;
 use xtask_base::cmd::Cmd;
 use xtask_base::setup;
 
+use super::full::debian;
 use super::images::{Image, add_programs, busybox};
 
 /// Traefik from conda-forge.
@@ -36,6 +37,14 @@ pub const APP: Image = Image {
     fill: app,
 };
 
+/// Debian with gunicorn and Flask.
+pub const GUNICORN: Image = Image {
+    name: "gunicorn:1",
+    file: "gunicorn-1-v1.tar",
+    command: r#"CMD ["gunicorn"]"#,
+    fill: gunicorn,
+};
+
 /// Makes the tar files of these images, unless they exist.
 pub fn prepare() -> Result<()> {
     setup::proxies()?;
@@ -55,6 +64,16 @@ fn app(tree: &Path) -> Result<()> {
         Cmd::new("cp").arg("-a").args([modules, &share]).ok()?;
     }
     add_programs(tree, &[("node", "node")])
+}
+
+fn gunicorn(tree: &Path) -> Result<()> {
+    fs::remove_dir_all(tree)?;
+    debian::make_with(tree, "gunicorn,python3-flask")?;
+    Cmd::new("sh")
+        .args(["-c", "rm -rf dev/*"])
+        .dir(tree)
+        .ok()
+        .map(drop)
 }
 
 fn traefik(tree: &Path) -> Result<()> {

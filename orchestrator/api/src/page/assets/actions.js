@@ -70,7 +70,8 @@ function Ask({ path, name, question: { action, record }, onEnd }) {
     <${Confirm} question=${ask(name)} label=${label} effects=${record.effects[action] ?? []}
       warnings=${action === "drain" ? record.warnings : []} act=${act} onEnd=${onEnd}>
       ${action === "scale" && html`
-        <input type="number" min="0" required aria-label="Tasks" value=${replicas} onInput=${onInput} />
+        <input type="number" min="0" max=${Number.MAX_SAFE_INTEGER} required aria-label="Tasks"
+          value=${replicas} onInput=${onInput} />
       `}
     <//>
   `;
@@ -98,6 +99,8 @@ export function Confirm({ question, label, effects, warnings, isDestructive, act
     const first = form.current?.querySelector("input, [data-cancel]");
     if (first instanceof HTMLElement) first.focus();
   }, []);
+  // Its effects may arrive later, and push the buttons down.
+  useLayoutEffect(() => void form.current?.scrollIntoView({ block: "nearest" }), [effects.join(), error]);
   /** @type {(event: Event) => Promise<void>} */
   const onSubmit = async (event) => {
     event.preventDefault();

@@ -142,8 +142,9 @@ export function useChoice() {
   useEffect(() => {
     const read = () => setChoice(readChoice());
     read();
-    addEventListener("hashchange", read);
-    return () => removeEventListener("hashchange", read);
+    // Not `hashchange`, which does not fire if the query changes too.
+    addEventListener("popstate", read);
+    return () => removeEventListener("popstate", read);
   }, []);
   return choice;
 }

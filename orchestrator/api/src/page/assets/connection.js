@@ -64,7 +64,8 @@ async function follow(login, update, signal) {
       }
     } catch (error) {
       if (error instanceof Refusal && error.status === 401) {
-        update(() => ({ ...START, phase: "logged out", trouble: loginTrouble }));
+        const ended = localStorage.getItem(TOKEN) && "Your login has expired, or its token was removed.";
+        update(() => ({ ...START, phase: "logged out", trouble: loginTrouble ?? ended }));
         return;
       }
       update((old) => ({ ...old, phase: "broken", trouble: messageOf(error) }));

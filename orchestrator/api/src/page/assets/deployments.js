@@ -1,6 +1,7 @@
 // A project's last deployments, and the question before a rollback.
 
 import { Confirm } from "./actions.js";
+import { ownName } from "./format.js";
 import { When } from "./inventory.js";
 import { Brief, State } from "./parts.js";
 import { useResponse } from "./record.js";
@@ -40,7 +41,7 @@ export function Deployments({ path, name, deployments }) {
         <div class="what">
           <p>
             ${restores && html`<b>Rollback to #${restores}. </b>`}
-            <${Brief} text=${changes.join(" · ") || unchanged} />
+            <${Brief} text=${changes.map((change) => ownName(change, name)).join(" · ") || unchanged} />
           </p>
           <small>
             <${When} time=${time} />${author && ` by ${author}`}${commit && html`, commit <code>${commit}</code>`}

@@ -51,7 +51,7 @@ export function Details({ choice: { kind, name, task }, connection, sizes }) {
       ${phase === "broken" && html`<${Stale} connection=${connection} />`}
       <div class="details">
         <header>
-          <h2 id="chosen" class="cut" title=${name}>${name}</h2>
+          <h2 id="chosen">${name}</h2>
           ${found && html`<${State} tone=${found.tone} word=${found.state} />`}
           <button class="close" onClick=${closeDetails}>Close</button>
         </header>

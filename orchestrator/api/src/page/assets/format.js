@@ -135,3 +135,13 @@ export function runs({ next, last, success }) {
   ];
   return parts.filter(Boolean).join(" · ");
 }
+
+/**
+ * The name of a service or task without that of its stack, for places that show the stack already.
+ * @param {string} name
+ * @param {string | null | undefined} stack
+ * @returns {string}
+ */
+export function ownName(name, stack) {
+  return stack && name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name;
+}

@@ -1,7 +1,7 @@
 // Shows logs that follow. They stand still while the user has scrolled up to read.
 
 import { useParameter } from "./address.js";
-import { moment, count, whole } from "./format.js";
+import { moment, count, ownName, whole } from "./format.js";
 import { Search } from "./parts.js";
 import { messageOf } from "./stream.js";
 import { MOST_LINES, download, plain, useTail } from "./tail.js";
@@ -23,10 +23,11 @@ const drawn = new WeakMap();
 
 /**
  * @param {Line} line
+ * @param {string | null} stack
  * @returns {Markup}
  */
-function row(line) {
-  const source = `${line.task}@${line.host}${line.stderr ? " stderr" : ""}`;
+function row(line, stack) {
+  const source = `${ownName(line.task, stack)}@${line.host}${line.stderr ? " stderr" : ""}`;
   const markup =
     drawn.get(line) ??
     html`
@@ -39,7 +40,7 @@ function row(line) {
 }
 
 /**
- * @param {{service: {id: string, name: string}, task: string | null}} props
+ * @param {{service: {id: string, name: string, stack: string | null}, task: string | null}} props
  * @returns {Markup}
  */
 export function Logs({ service, task }) {
@@ -64,29 +65,29 @@ export function Logs({ service, task }) {
   return html`
     <section class="logs" aria-labelledby="logs">
       <header>
-        <h3 id="logs" class="cut">Logs${task && ` of ${task}`}</h3>
+        <h3 id="logs">Logs${task && ` of ${ownName(task, service.stack)}`}</h3>
         <${Search} label="Search the logs" value=${typed} onChange=${setTyped} />
         <button class="download" disabled=${isSaving} onClick=${save}>
           ${isSaving ? "Downloading…" : "Download"}
         </button>
       </header>
       ${trouble && html`<p class="why bad" role="alert">${trouble}</p>`}
-      <${Lines} key=${search} wanted=${wanted} />
+      <${Lines} key=${search} wanted=${wanted} stack=${service.stack} />
     </section>
   `;
 }
 
 /**
- * @param {{wanted: Wanted}} props
+ * @param {{wanted: Wanted, stack: string | null}} props
  * @returns {Markup}
  */
-function Lines({ wanted }) {
+function Lines({ wanted, stack }) {
   const tail = useTail(wanted);
   const [held, setHeld] = useState(/** @type {Tail | null} */ (null));
   const box = useRef(/** @type {HTMLElement | null} */ (null));
   const lastTop = useRef(0);
   const { lines, total } = held ?? tail;
-  const rows = useMemo(() => lines.map(row), [lines]);
+  const rows = useMemo(() => lines.map((line) => row(line, stack)), [lines]);
   useLayoutEffect(() => {
     if (held || !box.current) return;
     box.current.scrollTop = box.current.scrollHeight;

@@ -1,7 +1,7 @@
 // Small parts that several sections of the page use.
 
 import { linkTo } from "./address.js";
-import { short, speed, whole } from "./format.js";
+import { ownName, short, speed, whole } from "./format.js";
 import { html, useEffect, useRef, useState } from "./vendor/preact.js";
 import { NO_TRAFFIC, SAMPLES } from "./view.js";
 
@@ -88,7 +88,7 @@ export function TaskChip({ task, service, host, chosen }) {
     <li>
       <a class="chip ${task.tone}" href=${href} title=${task.name} aria-current=${chosen}>
         <${Mark} tone=${task.tone} />
-        <span class="cut">${task.name}</span>
+        <span class="cut">${host ? ownName(task.name, service?.stack) : task.name}</span>
         ${host && html`<small class="cut">on ${host}</small>`}
         <small class=${task.state === "running" ? "unseen" : "word"}>${task.state}</small>
       </a>

@@ -108,7 +108,7 @@ export function TaskTable({ record: { tasks, total } }) {
   const rows = tasks.map(({ id, name, service, node, state, tone, since, error, cpu, memory }) => html`
     <tr key=${id} class=${tone}>
       <td><a href=${service && linkTo(service, name)}>${name}</a></td>
-      <td>${node && html`<a href=${linkToNode(node)}>${node}</a>`}</td>
+      <td class="node">${node && html`<a href=${linkToNode(node)}>${node}</a>`}</td>
       <td><${State} tone=${tone} word=${state} />${error && html`<div class="why">${error}</div>`}</td>
       <td><time>${moment(since)}</time></td>
       <td class="number">${cpus(cpu)}</td>

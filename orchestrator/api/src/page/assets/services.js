@@ -1,7 +1,7 @@
 // The list of services: a row for each stack, which opens, and for each service outside of one.
 
 import { linkTo, useParameter, viewLink } from "./address.js";
-import { count, runs, whole } from "./format.js";
+import { count, ownName, runs, whole } from "./format.js";
 import { Rest, Search, Site, State, TrafficLine, matcher } from "./parts.js";
 import { Figure, sumOf } from "./usage.js";
 import { html, useMemo, useState } from "./vendor/preact.js";
@@ -43,6 +43,16 @@ function matching({ services, hosts }, filter) {
 }
 
 /**
+ * The services that decide a stack's state. Jobs that have ended do so only if it has no others.
+ * @param {Service[]} services
+ * @returns {Service[]}
+ */
+function decisive(services) {
+  const lasting = services.filter(({ state, tone }) => tone !== "good" || !["done", "scheduled"].includes(state));
+  return lasting.length > 0 ? lasting : services;
+}
+
+/**
  * @param {Service[]} services With trouble first, so each stack gets the tone of its worst one.
  * @returns {Group[]}
  */
@@ -57,16 +67,17 @@ export function grouped(services) {
     group.services.push(service);
     groups.set(key, group);
   }
+  for (const group of groups.values()) group.tone = decisive(group.services)[0].tone;
   return [...groups.values()].sort(troubleFirst);
 }
 
 /**
- * The word for a stack's state. A finished job does not make a running stack "done".
+ * The word for a stack's state.
  * @param {{tone: Tone, services: Service[]}} stack
  * @returns {string}
  */
 export function stateOf({ tone, services }) {
-  const alike = services.filter((service) => service.tone === tone);
+  const alike = decisive(services).filter((service) => service.tone === tone);
   if (tone === "bad") return count(alike.length, "problem");
   return (alike.find((service) => service.running > 0) ?? alike[0]).state;
 }
@@ -195,7 +206,7 @@ function StackRow({ stack: { name, tone, services }, view, isOpen, onToggle }) {
       <button class="service stack ${tone}" data-stack=${name} aria-expanded=${isOpen}
         onClick=${onToggle}>
         <span class="name">
-          <b class="cut" title=${name}>${name}</b>
+          <b>${name}</b>
           <small class="cut">stack · ${count(services.length, "service")}</small>
         </span>
         <${State} tone=${tone} word=${stateOf({ tone, services })} />
@@ -232,7 +243,7 @@ export function Row({ service, view }) {
     <li>
       <a class="service ${tone} ${stack ? "member" : ""}" href=${linkTo(name)} data-name=${name}>
         <span class="name">
-          <b class="cut" title=${name}>${name}</b>
+          <b title=${name}>${ownName(name, stack)}</b>
           <small class="cut">${[...ports, image].join(" · ")}</small>
         </span>
         <${State} tone=${tone} word=${state} />

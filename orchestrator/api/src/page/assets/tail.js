@@ -3,7 +3,10 @@
 import { backoff, messageOf, pause, readLines, useVisible } from "./stream.js";
 import { useLayoutEffect, useState } from "./vendor/preact.js";
 
-/** @typedef {{task: string, host: string, time: string, stderr: boolean, text: string}} Entry */
+/**
+ * `continues` says that the task's next entry is the rest of this line.
+ * @typedef {{task: string, host: string, time: string, stderr: boolean, text: string, continues: boolean}} Entry
+ */
 /** @typedef {Entry & {number: number, at: number}} Line `at` is the time in ms since 1970. */
 
 /**
@@ -128,10 +131,16 @@ async function* readEntries({ service, task, search }, isDownload, signal) {
 export async function download(wanted, name, signal) {
   /** @type {string[]} */
   const lines = [];
+  /** @type {Map<string, number>} The line that each stream of a task has yet to finish. */
+  const unfinished = new Map();
   let characters = 0;
   for await (const batch of readEntries(wanted, true, signal)) {
-    for (const { time, task, host, text } of batch) {
-      lines.push(`${time} ${task}@${host} | ${text}\n`);
+    for (const { time, task, host, stderr, text, continues } of batch) {
+      const source = `${task} ${stderr}`;
+      const index = unfinished.get(source) ?? lines.push(`${time} ${task}@${host} | `) - 1;
+      lines[index] += text;
+      if (continues) unfinished.set(source, index);
+      else unfinished.delete(source);
       characters += text.length + 80;
     }
     if (characters > LARGEST_DOWNLOAD) {
@@ -143,7 +152,7 @@ export async function download(wanted, name, signal) {
   const timeOf = (line) => line.slice(0, line.indexOf(" "));
   lines.sort((a, b) => Number(timeOf(a) > timeOf(b)) - Number(timeOf(a) < timeOf(b)));
   const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob(lines, { type: "text/plain" }));
+  link.href = URL.createObjectURL(new Blob(lines.map((line) => `${line}\n`), { type: "text/plain" }));
   link.download = name;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);

@@ -122,7 +122,7 @@ function remarks(snapshot, usual = snapshot) {
     snapshot.Relation === "inherited" && "inherited",
     ["descendant", "sibling"].includes(snapshot.Relation) && "by a restored copy of the cluster",
     snapshot.Cluster !== usual.Cluster ? "other cluster" : snapshot.Timeline !== usual.Timeline && "other timeline",
-    snapshot.StartedEmpty && snapshot.Timeline !== usual.Timeline && "started empty",
+    snapshot.StartedEmpty && snapshot.Timeline !== usual.Timeline && "which began with an empty volume",
     snapshot.Repository !== usual.Repository && `in ${snapshot.Repository}`,
   ];
   return all.filter(Boolean).join(", ");

@@ -109,7 +109,16 @@ pub struct TaskLines {
     /// As it was when its log began.
     pub task: Arc<Task>,
     pub node: NodeId,
+    pub author: Author,
     pub lines: Vec<LogText>,
+}
+
+/// Who has written lines in a task's log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Author {
+    Task,
+    /// It says that lines are missing.
+    Orchd,
 }
 
 type Sender = mpsc::Sender<Result<TaskLines, ApiError>>;

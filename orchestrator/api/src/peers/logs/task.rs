@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::lines::{Decoder, Position, Timed};
-use super::{Output, Selection, Shared, TaskLines};
+use super::{Author, Output, Selection, Shared, TaskLines};
 use crate::engine::proxy;
 use crate::error::ApiError;
 use crate::peers::call;
@@ -233,7 +233,7 @@ impl TaskLog {
             }
             if !new.is_empty() {
                 self.has_noticed = false;
-                self.send(new).await;
+                self.send(Author::Task, new).await;
             }
             if let Err(end) = decoded {
                 return end;
@@ -266,19 +266,19 @@ impl TaskLog {
                 details: String::new(),
                 text: format!("this task's log cannot be read: {reason}\n").into(),
             };
-            self.send(vec![notice]).await;
+            self.send(Author::Orchd, vec![notice]).await;
         }
     }
 
-    async fn send(&self, lines: Vec<LogText>) {
-        let (task, node) = (Arc::clone(&self.task), self.node.clone());
+    async fn send(&self, author: Author, lines: Vec<LogText>) {
+        let lines = TaskLines {
+            task: Arc::clone(&self.task),
+            node: self.node.clone(),
+            author,
+            lines,
+        };
         // If this fails, the reader has gone, and this task is about to be aborted.
-        drop(
-            self.shared
-                .out
-                .send(Ok(TaskLines { task, node, lines }))
-                .await,
-        );
+        drop(self.shared.out.send(Ok(lines)).await);
     }
 }
 

@@ -1,12 +1,13 @@
 //! The assignments of nodes, and which nodes are alive.
 
+mod assembly;
 mod assignment;
 mod buckets;
 mod claims;
 mod drain;
 mod encode;
 mod messages;
-mod probes;
+pub mod probes;
 mod publication;
 mod resume;
 mod retention;
@@ -17,7 +18,8 @@ mod volumes;
 
 use serde::{Deserialize, Serialize};
 
-pub use assignment::{Assignment, AssignmentChange, assignment};
+pub use assembly::assignment;
+pub use assignment::{Assignment, AssignmentChange};
 pub use claims::{Claimant, Claims, DECISION, Verdict};
 pub use drain::{Acknowledged, Acknowledgement, Drain, InForce};
 pub use encode::EncodeError;

@@ -6,10 +6,12 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, Vector};
 
-use super::assignment::{Assignment, Common, assemble, attachable, is_paused, managers};
+use super::assembly::{Common, assemble, attachable, is_paused, managers};
+use super::assignment::Assignment;
 use super::buckets::{self, Bucket};
 use super::drain::InForce;
 use super::encode::{EncodeError, encode};
+use super::probes::survey;
 use crate::base::difference::Listed;
 use crate::base::ids::NodeId;
 use crate::cluster::trust;
@@ -124,6 +126,7 @@ impl Publication {
         };
         look_at_tasks(state, &before, &mut effects);
         look_at_services(state, &before, &mut effects);
+        look_at_surveys(state, &before, &mut effects);
         (effects.nodes).extend(super::volumes::affected(state, &before));
         self.look_at_networks(&before, &mut effects);
         self.look_at_http(&before, &mut effects);
@@ -221,6 +224,30 @@ fn look_at_tasks(state: &State, before: &State, effects: &mut Effects) {
     effects.add_nodes_of(tasks.filter(|task| task.status.state < TaskState::Ready));
 }
 
+/// What a starting task must answer depends on the survey of its predecessor.
+fn look_at_surveys(state: &State, before: &State, effects: &mut Effects) {
+    let changed = state.changed_tasks(before);
+    let tasks = changed.flat_map(|change| change.old.into_iter().chain(change.new));
+    let nodes = state
+        .changed_nodes(before)
+        .filter_map(|change| change.any());
+    let on_nodes = nodes.flat_map(|node| state.tasks_on(&node.id));
+    let is_surveyed = |task: &&Arc<Task>| {
+        task.status.answers.is_some() || [before, state].iter().any(|it| survey(it, task).is_some())
+    };
+    let plans = state.changed_stack_plans(before).filter_map(|it| it.any());
+    let services = plans.flat_map(|stored| state.stack_services(&stored.stack));
+    let visited = services.filter(|service| service.spec.has_visitors());
+    let of_plans = visited.flat_map(|service| state.tasks_of(Some(&service.id)));
+    let planned = Vec::from_iter(of_plans.filter(|it| survey(before, it) != survey(state, it)));
+    effects.add_nodes_of(planned.iter().copied());
+    let surveyed = tasks.chain(on_nodes).chain(planned).filter(is_surveyed);
+    for service in BTreeSet::from_iter(surveyed.filter_map(|task| task.service())) {
+        let tasks = state.tasks_of(Some(service));
+        effects.add_nodes_of(tasks.filter(|task| task.status.state < TaskState::Running));
+    }
+}
+
 /// Nodes that have tasks of a service also get its ports, credentials and pull policies.
 fn look_at_services(state: &State, before: &State, effects: &mut Effects) {
     let alike = |a: &Service, b: &Service| {
@@ -228,6 +255,7 @@ fn look_at_services(state: &State, before: &State, effects: &mut Effects) {
             && a.endpoint == b.endpoint
             && a.credentials == b.credentials
             && a.update_status == b.update_status
+            && (&a.trial, &a.balance) == (&b.trial, &b.balance)
     };
     let changed = state.changed_services(before);
     let changed = changed.filter(|change| !change.is_alike(alike));

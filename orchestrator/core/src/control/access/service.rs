@@ -139,6 +139,7 @@ impl Stack<'_> {
             Some(
                 ServiceLabel::ProgressDeadline
                 | ServiceLabel::Canary
+                | ServiceLabel::TwoWriters
                 | ServiceLabel::HostLossDelay
                 | ServiceLabel::Rebalance
                 | ServiceLabel::Failover

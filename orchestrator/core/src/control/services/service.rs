@@ -138,12 +138,16 @@ pub fn update_service(
         check_owners(tx, &spec)?;
     }
     keep_digest(tx, &service, &mut spec);
+    super::trial::check_restart(tx, &service, &spec)?;
+    super::trial::check_scale(&service, &spec)?;
     let previous = service.spec.clone();
     // An update in progress continues if its tasks stay as they are, when the service is scaled for
     // instance: it knows which of them are new.
     let continues = previous.task.is_equivalent(&spec.task);
     let status = service.update_status.as_ref();
     let is_updating = status.is_some_and(|status| status.state == UpdateState::Updating);
+    // Scaling or a new label must not try a failed version again.
+    let stays_paused = orchestrate::has_survivors(tx, &service);
     let old = service.clone();
     let mut service = with_spec(tx, service, spec);
     let previous = match service.previous_spec.take() {
@@ -157,7 +161,7 @@ pub fn update_service(
     service.previous_spec = Some(Box::new(previous));
     service
         .update_status
-        .take_if(|status| !continues || !status.is_in_progress());
+        .take_if(|status| !continues || !(status.is_in_progress() || stays_paused));
     super::trial::follow_update(tx, &old, &mut service);
     super::canary::follow_update(tx, &old, &mut service)?;
     tx.put(service);
@@ -182,18 +186,16 @@ pub fn promotes_canary(state: &State, service: &Service, spec: &ServiceSpec) -> 
 }
 
 /// Gives a new task to each replica that has ended and is not restarted, and starts the tasks that
-/// wait for their client to attach. A paused update continues, and any stop ends.
+/// wait for their client to attach. Any stop ends, and a paused update continues unless a project's
+/// stable version has outlasted it.
 pub fn start_service(tx: &mut Tx<'_>, id: &ServiceId) -> Result<(), ControlError> {
     super::stopped::resume(tx, id);
     let mut service = get(tx, id)?;
     check_rehearsal(tx, &service.spec)?;
     imports::check(tx, &service.spec)?;
     crate::control::membership::rehearsal::release(tx, &mut service);
-    let is_paused =
-        |status: &mut UpdateStatus| status.state == UpdateState::Paused && status.canary.is_none();
-    if service.update_status.take_if(is_paused).is_some() {
-        super::trial::monitor(tx, &mut service);
-        tx.put(service.clone());
+    if !orchestrate::has_survivors(tx, &service) {
+        super::trial::resume(tx, &mut service);
     }
     if !service.runs_once() {
         orchestrate::start_ended(tx, &service, |_| true);
@@ -402,6 +404,9 @@ pub fn planned_spec_warnings(state: &State, spec: &ServiceSpec, planned: &Names)
             state, spec, planned,
         ))
         .chain(crate::control::volumes::volume::two_writers_warning(spec))
+        .chain(crate::control::volumes::volume::one_writer_notice(
+            state, spec,
+        ))
         .chain(routes::warnings(state, spec))
         .chain(routes::traefik_warnings(state, spec))
         .chain(volume_warnings(spec))

@@ -64,6 +64,7 @@ fn advanced(
         let changed = status.message != old.message
             || status.error != old.error
             || status.primary_answer != old.primary_answer
+            || status.answers != old.answers
             || container != old.container;
         if !changed || old.state.is_terminal() {
             return None;

@@ -2,10 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::objects::service::UpdateStatus;
+use orch_common::labels::update::TWO_WRITERS;
+use orch_project::hint;
+
+use crate::control::ControlError;
+use crate::objects::answer::Answers;
+
+use crate::objects::service::{UpdateState, UpdateStatus};
+use crate::objects::token::stack_of;
 use crate::objects::{Service, ServiceSpec, Trial};
 use crate::store::{State, Tx};
-use crate::tasks::orchestrate::{has_trials, is_up_to_date};
+use crate::tasks::orchestrate::{has_survivors, has_trials, is_up_to_date};
 
 /// Makes the last spec that has served the previous one of `new`, which is `old` after an update.
 pub(crate) fn follow_update(tx: &Tx<'_>, old: &Service, new: &mut Service) {
@@ -41,6 +48,7 @@ pub(crate) fn begin(state: &State, old: &Service, new: &Service) -> Option<Trial
     has_served.then(|| Trial {
         stable_version: old.spec_version,
         written: BTreeSet::new(),
+        answers: Answers::new(),
     })
 }
 
@@ -49,6 +57,48 @@ pub(crate) fn begin(state: &State, old: &Service, new: &Service) -> Option<Trial
 pub(crate) fn monitor(tx: &Tx<'_>, service: &mut Service) {
     if service.trial.is_some() && service.update_status.is_none() {
         service.update_status = Some(UpdateStatus::updating(tx.now()));
+    }
+}
+
+/// Tries a paused update again.
+pub(crate) fn resume(tx: &mut Tx<'_>, service: &mut Service) {
+    let is_paused =
+        |status: &mut UpdateStatus| status.state == UpdateState::Paused && status.canary.is_none();
+    if service.update_status.take_if(is_paused).is_some() {
+        monitor(tx, service);
+        tx.put(service.clone());
+    }
+}
+
+/// Fails if `spec` only restarts a version that has failed, in place of tasks of the good one.
+pub(crate) fn check_restart(
+    state: &State,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Result<(), ControlError> {
+    let (old, new) = (&service.spec.task, &spec.task);
+    if !has_survivors(state, service) || old.is_equivalent(new) || !old.is_like(new) {
+        return Ok(());
+    }
+    Err(ControlError::FailedPrecondition(format!(
+        "the update of {} has failed, and a restart would replace its good tasks with that \
+         version: deploy a fix, or run \"{}\"",
+        spec.name,
+        hint::compose(stack_of(&spec.labels).unwrap_or_default(), "rollback")
+    )))
+}
+
+/// Fails if `spec` adds a second server to the files of a database.
+pub(crate) fn check_scale(service: &Service, spec: &ServiceSpec) -> Result<(), ControlError> {
+    match spec.contested_data() {
+        Some(path) if service.spec.replicas() <= Some(1) => {
+            Err(ControlError::FailedPrecondition(format!(
+                "{} is a database, and two replicas would write to the same files in {path}: keep \
+                 one, or add the label {TWO_WRITERS}=true if its program allows that",
+                spec.name
+            )))
+        }
+        _ => Ok(()),
     }
 }
 

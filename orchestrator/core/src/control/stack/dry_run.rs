@@ -1,9 +1,11 @@
 //! Tries a request on a copy of the state, and finds all that would be refused.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use orch_common::labels::endpoint::OPTION_PREFIX;
 use orch_project::Names;
+use orch_project::labels::ONE_OFF;
 use orch_project::plan::{Action, Effect, Kind, Plan};
 use orch_project::request::Verb;
 
@@ -15,8 +17,9 @@ use crate::base::time::Timestamp;
 use crate::control::{ControlError, StackPart, check_service, planned_spec_warnings};
 use crate::networking::allocate::fixed;
 use crate::objects::stack::PlannedService;
-use crate::objects::{Artifact, Meta, PlanInput, ServiceSpec, StackPlan};
+use crate::objects::{Artifact, Meta, PlanInput, Service, ServiceSpec, StackPlan};
 use crate::store::{Entropy, State, Tx};
+use crate::tasks::task_state::DesiredState;
 
 /// What a request would do if nothing had to be waited for.
 #[derive(Debug)]
@@ -31,6 +34,8 @@ pub struct DryRun {
     pub internal_networks: Names,
     /// The objects that cannot be deployed. The other fields then describe only a part.
     pub refusals: Vec<Refusal>,
+    /// The running jobs of earlier deployments that an `up` would end, such as a migration.
+    pub awaited_jobs: Names,
     /// The warnings about its networks, and the protections that it keeps.
     notices: Vec<String>,
     /// The state in which its plan begins.
@@ -138,6 +143,7 @@ impl Submission {
             fixed::check_conflicts(state, &tx)?;
         }
         Ok(DryRun {
+            awaited_jobs: awaited_jobs(state, &stored),
             plan: stored.plan,
             after: State::clone(&tx),
             branching,
@@ -148,6 +154,43 @@ impl Submission {
             services: input.services,
         })
     }
+}
+
+/// The next run of a scheduled job gets the new spec, and a one-off belongs to no deployment.
+fn awaited_jobs(state: &State, tried: &StackPlan) -> Names {
+    if !matches!(tried.plan.verb, Verb::Up | Verb::Create) {
+        return Names::new();
+    }
+    let steps = tried.plan.steps.iter();
+    let changes = steps.filter(|it| it.changes_service() && it.effect != Some(Effect::Unchanged));
+    let services = changes.filter_map(|step| state.stack_service(&tried.stack, &step.name));
+    let jobs = services.filter(|it| {
+        it.runs_once()
+            && it.runs.is_none()
+            && !it.is_stopped
+            && !it.spec.labels.contains_key(ONE_OFF)
+    });
+    // A job that fails again and again waits for the fix.
+    let is_at_work = |job: &&Arc<Service>| {
+        let tasks = || {
+            state
+                .tasks_of(Some(&job.id))
+                .filter(|it| it.spec_version == job.spec_version)
+        };
+        tasks().all(|task| !task.has_failed())
+            && tasks().any(|it| {
+                it.desired == DesiredState::Running
+                    && it.occupies_node()
+                    && it
+                        .node
+                        .as_ref()
+                        .and_then(|id| state.node(id))
+                        .is_some_and(|node| node.may_serve())
+            })
+    };
+    jobs.filter(is_at_work)
+        .map(|job| job.spec.name.clone())
+        .collect()
 }
 
 /// The service of `compose run` is only the model of its one-off, which publishes no port.

@@ -20,9 +20,6 @@ use crate::objects::{HistoryEntry, HistoryKey, Meta, Service, ServiceSpec, Stack
 use crate::store::{State, Tx};
 use crate::tasks::orchestrate::{has_finished, service_view, serving_since};
 
-/// For how long an outage of its services is blamed on a deployment.
-const BLAME_PERIOD: Duration = Duration::from_hours(1);
-
 /// Adds the deployment that is about to begin, unless it neither changes nor retries anything.
 pub(super) fn begin(tx: &mut Tx<'_>, stored: &StackPlan, submission: &Submission, tried: &DryRun) {
     let stack = stored.stack.as_str();
@@ -35,8 +32,7 @@ pub(super) fn begin(tx: &mut Tx<'_>, stored: &StackPlan, submission: &Submission
     if entry.changes.is_empty() {
         return;
     }
-    let culprit = culprit(tx, submission);
-    add(tx, stored, entry, culprit);
+    add(tx, stored, entry);
 }
 
 /// Whether a `restart` is a deployment too. A rollback would otherwise skip the version before it.
@@ -67,7 +63,7 @@ pub(super) fn begin_rollback(
         changes,
         ..next_entry(tx, &stored.stack, origin)
     };
-    add(tx, stored, entry, None);
+    add(tx, stored, entry);
 }
 
 /// A project that is older than its history needs a way back all the same.
@@ -78,12 +74,7 @@ pub(super) fn add_present_deployment(tx: &mut Tx<'_>, stack: &str) {
     }
 }
 
-fn add(
-    tx: &mut Tx<'_>,
-    stored: &StackPlan,
-    mut entry: HistoryEntry,
-    culprit: Option<(u64, &String)>,
-) {
+fn add(tx: &mut Tx<'_>, stored: &StackPlan, mut entry: HistoryEntry) {
     let last = tx.history(&stored.stack).next().cloned();
     if let Some(last) = last
         && !matches!(last.outcome, Outcome::Succeeded | Outcome::InProgress)
@@ -93,61 +84,33 @@ fn add(
             ..Arc::unwrap_or_clone(last)
         });
     }
-    revoke_successes(tx, &entry, culprit);
+    mark_undone(tx, &entry);
     entry.plan = Some(stored.id.clone());
     tx.put(entry);
     prune(tx, &stored.stack);
 }
 
-/// A version can pass its monitoring time, and fail its clients later. Such deployments, and those
-/// that a rollback undoes, must neither displace the good ones nor be the next rollback's default.
-fn revoke_successes(tx: &mut Tx<'_>, next: &HistoryEntry, culprit: Option<(u64, &String)>) {
-    let successes = tx
-        .history(&next.key.stack)
-        .filter(|entry| entry.is_way_back());
-    for mut entry in Vec::from_iter(successes.map(|entry| HistoryEntry::clone(entry))) {
-        let version = entry.origin.rollback_to.unwrap_or(entry.key.number);
-        if next
+/// The deployments that a rollback undoes in full must neither displace the others, nor be the next
+/// rollback's default.
+fn mark_undone(tx: &mut Tx<'_>, next: &HistoryEntry) {
+    let (Some(target), only) = (next.origin.rollback_to, &next.origin.only) else {
+        return;
+    };
+    let is_undone = |entry: &&Arc<HistoryEntry>| {
+        let version = entry
             .origin
             .rollback_to
-            .is_some_and(|target| target < version)
-        {
-            entry.outcome = Outcome::RolledBack;
-        } else if let Some((first, outage)) = culprit
-            && entry.key.number >= first
-        {
-            (entry.outcome, entry.error) = (Outcome::Failed, Some(outage.clone()));
-        } else {
-            continue;
-        }
-        tx.put(entry);
+            .filter(|_| entry.origin.only.is_empty());
+        entry.is_way_back()
+            && target < version.unwrap_or(entry.key.number)
+            && (only.is_empty() || entry.changes.keys().all(|name| only.contains(name)))
+    };
+    for entry in Vec::from_iter(tx.history(&next.key.stack).filter(is_undone).cloned()) {
+        tx.put(HistoryEntry {
+            outcome: Outcome::RolledBack,
+            ..Arc::unwrap_or_clone(entry)
+        });
     }
-}
-
-/// The number of the recent deployment that last changed a service which now fails its clients, and
-/// that problem. Later deployments contain the same version. If the newest has failed, it explains
-/// the problem by itself.
-fn culprit<'a>(tx: &Tx<'_>, next: &'a Submission) -> Option<(u64, &'a String)> {
-    if tx.history(&next.stack).next()?.outcome != Outcome::Succeeded {
-        return None;
-    }
-    let (number, outage) = tx
-        .history(&next.stack)
-        .take_while(|entry| tx.now().since(entry.meta.created_at) < BLAME_PERIOD)
-        .find_map(|entry| {
-            let outage = entry
-                .changes
-                .keys()
-                .find_map(|name| next.outages.get(name))?;
-            Some((entry.key.number, outage))
-        })?;
-    // The blame is a guess, so it never takes the only way back.
-    let mut older = tx
-        .history(&next.stack)
-        .filter(|entry| entry.key.number < number);
-    older
-        .any(|entry| entry.is_way_back())
-        .then_some((number, outage))
 }
 
 /// An unchanged service counts if its spec is still on trial, or if the deployment only repeats an
@@ -194,11 +157,13 @@ fn next_entry(state: &State, stack: &str, origin: Origin) -> HistoryEntry {
         meta: Meta::default(),
         origin,
         changes: BTreeMap::new(),
+        skipped: BTreeSet::new(),
         plan: None,
         awaited: None,
         outcome: Outcome::InProgress,
         error: None,
         specs: None,
+        external_variables: BTreeMap::new(),
         checkpoints: BTreeSet::new(),
         is_retired: false,
     }
@@ -215,6 +180,12 @@ pub(super) fn end_plan(tx: &mut Tx<'_>, stored: &StackPlan) {
     let (plan, mut is_complete) = (&stored.plan, true);
     for step in plan.steps.iter().filter(|step| step.is_required) {
         is_complete &= step.is_wait() || step.state == StepState::Done;
+        if step.changes_service()
+            && step.state == StepState::Canceled
+            && entry.changes.contains_key(&step.name)
+        {
+            entry.skipped.insert(step.name.clone());
+        }
         if let StepState::Failed(failure) = &step.state {
             entry
                 .error
@@ -390,6 +361,12 @@ fn succeed(tx: &mut Tx<'_>, mut entry: HistoryEntry) {
         (spec.name.clone(), spec.clone())
     });
     entry.specs = Some(specs.collect());
+    let known = tx
+        .stack_by_name(&stack)
+        .into_iter()
+        .flat_map(|it| &it.record.variables);
+    let external = known.map(|(name, variables)| (name.clone(), variables.external.clone()));
+    entry.external_variables = external.collect();
     (entry.outcome, entry.error, entry.awaited) = (Outcome::Succeeded, None, None);
     tx.put(entry);
     prune(tx, &stack);

@@ -115,8 +115,6 @@ pub struct Submission {
     pub actor: Actor,
     /// What the history says about it, if it is a deployment.
     pub origin: Origin,
-    /// The project's services that fail their clients now, each with its problem.
-    pub outages: BTreeMap<String, String>,
 }
 
 /// A request whose networks, secrets and configs have been stored.
@@ -288,9 +286,9 @@ pub fn find_plan(state: &State, stack: &str, id: &PlanId) -> Result<StackPlan, C
         .ok_or_else(|| ControlError::not_found("plan", id))
 }
 
-fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlError> {
-    let mut stack = current_stack(tx, &submission.stack);
-    if !submission.is_current(tx, &stack) {
+/// Tries a request, unless it is stale or must wait.
+fn admit(tx: &Tx<'_>, stack: &Stack, submission: &Submission) -> Result<DryRun, ControlError> {
+    if !submission.is_current(tx, stack) {
         return Err(ControlError::OutOfSequence);
     }
     if let Operation::Remove(removal) = &submission.request.operation
@@ -301,6 +299,15 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
         return Err(ControlError::FailedPrecondition(refusal));
     }
     let dry_run = submission.dry_run(tx, tx.now())?;
+    if !dry_run.awaited_jobs.is_empty() {
+        return Err(ControlError::OutOfSequence);
+    }
+    Ok(dry_run)
+}
+
+fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlError> {
+    let mut stack = current_stack(tx, &submission.stack);
+    let dry_run = admit(tx, &stack, submission)?;
     let tried = &dry_run.plan;
     let id = PlanId::from_random(tx.random());
     let before = State::clone(tx);
@@ -340,7 +347,9 @@ fn submit(tx: &mut Tx<'_>, submission: &Submission) -> Result<PlanId, ControlErr
         tried,
         &submission.request.dependencies,
     )?;
-    if let Some(target) = submission.origin.rollback_to {
+    if let Some(target) = submission.origin.rollback_to
+        && submission.origin.only.is_empty()
+    {
         failed_job::suspend_undone_jobs(tx, submission, target);
     }
     if tried.is_deployment() || history::restarts_with_new_files(tx, &submission.stack, &dry_run) {

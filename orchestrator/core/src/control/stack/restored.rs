@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use orch_common::labels::endpoint::OPTION_PREFIX;
 use orch_common::labels::files::{FILES_MODE, FILES_SYNC};
 use orch_common::labels::http::PREFIX;
+use orch_project::Names;
 use orch_project::labels::OF_IMAGE;
 
 use crate::control::networking::confinement::is_for_proxy;
 use crate::objects::mount::{Mount, MountSource};
 use crate::objects::options::files::FilesMode;
+use crate::objects::task::ContainerSpec;
 use crate::objects::{FileKind, FileMount, Labels, Service, ServiceSpec, TaskSpec};
 use crate::store::State;
 use crate::tasks::references::check_networks;
@@ -46,6 +48,30 @@ pub(super) fn spec(
     restore_routes(today, old, &mut spec)?;
     restore_ports(today, old, &mut spec)?;
     Ok(spec)
+}
+
+/// The names of the variables that only one container has, or that have different values.
+pub(super) fn differing_variables(today: &ContainerSpec, earlier: &ContainerSpec) -> Names {
+    let (now, then) = (today.variables(), earlier.variables());
+    let names = now.keys().chain(then.keys());
+    let differing = names.filter(|name| now.get(*name) != then.get(*name));
+    differing.map(|name| (*name).to_owned()).collect()
+}
+
+/// Gives the `earlier` container today's entries with these names.
+pub(super) fn keep_variables(today: &ContainerSpec, earlier: &mut ContainerSpec, names: &Names) {
+    if names.is_empty() {
+        return;
+    }
+    let is_kept = |entry: &String| entry.split('=').next().is_some_and(|it| names.contains(it));
+    earlier.env.retain(|entry| !is_kept(entry));
+    earlier
+        .env
+        .extend(today.env.iter().filter(|it| is_kept(it)).cloned());
+    // Another order alone would replace the tasks.
+    if differing_variables(today, earlier).is_empty() {
+        earlier.env.clone_from(&today.env);
+    }
 }
 
 /// Leads such a proxy to the port and scheme of the earlier container.

@@ -1,5 +1,6 @@
 //! Decides which deployments a project remembers, and which of them keep their images and files.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orch_project::plan::StepState;
@@ -7,7 +8,7 @@ use orch_project::plan::StepState;
 use super::history::restores_alike;
 use crate::base::ids::PlanId;
 use crate::objects::{HistoryEntry, StackPlan};
-use crate::store::{ObjectKey, Tx};
+use crate::store::{ObjectKey, State, Tx};
 use crate::volumes::volume_lifecycle::checkpoints::operations;
 
 /// How many deployments a project remembers, apart from older ones that it can return to.
@@ -19,6 +20,7 @@ pub(super) const RESTORABLE: usize = 3;
 /// is among the newest entries, so that a user can undo a rollback.
 pub(super) fn prune(tx: &mut Tx<'_>, stack: &str) {
     let (mut restorable, mut newer) = (0, None::<Arc<HistoryEntry>>);
+    let previous = previous_versions(tx, stack);
     for (index, entry) in Vec::from_iter(tx.history(stack).cloned())
         .into_iter()
         .enumerate()
@@ -32,10 +34,33 @@ pub(super) fn prune(tx: &mut Tx<'_>, stack: &str) {
             newer = Some(entry);
         } else if index >= REMEMBERED && entry.checkpoints.is_empty() {
             tx.remove(ObjectKey::History(entry.key.clone()));
-        } else if !is_repeat && (entry.is_way_back() || index >= RESTORABLE) {
+        } else if !is_repeat
+            && (entry.is_way_back() || index >= RESTORABLE)
+            && (index >= REMEMBERED || !previous.contains(&entry.key.number))
+        {
             retire(tx, &entry);
         }
     }
+}
+
+/// The successes that have the version of a service before its last one. Deployments of other
+/// services must not displace those.
+fn previous_versions(state: &State, stack: &str) -> BTreeSet<u64> {
+    let successes = state.history(stack).filter(|entry| entry.is_way_back());
+    let mut successes = successes.filter_map(|it| Some((it.key.number, it.specs.as_ref()?)));
+    let Some((_, newest)) = successes.next() else {
+        return BTreeSet::new();
+    };
+    let earlier = Vec::from_iter(successes);
+    let previous = newest.iter().filter_map(|(name, spec)| {
+        let mut versions = earlier.iter();
+        versions.find(|(_, specs)| {
+            specs
+                .get(name)
+                .is_some_and(|it| !it.task.is_like(&spec.task))
+        })
+    });
+    previous.map(|(number, _)| *number).collect()
 }
 
 /// Releases the images and files of a project that has no services any more.

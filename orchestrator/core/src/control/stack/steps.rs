@@ -14,7 +14,7 @@ use super::record::{self, current_stack, record_changes};
 use super::resources::{replacement, run_as};
 use super::{changes, data, failed_job, history, restored, teardown};
 use crate::control::services::file::is_restorable;
-use crate::control::services::stopped;
+use crate::control::services::{stopped, trial};
 use crate::control::{Actor, Command, ControlError, is_unchanged};
 use crate::objects::service::UpdateStatus;
 use crate::objects::stack::PlannedService;
@@ -59,6 +59,7 @@ pub(crate) fn advance(tx: &mut Tx<'_>, mut stored: StackPlan) {
             begun.push(index);
         }
     }
+    lifecycle::look_again(tx, &mut stored);
     data::give_up(tx, &stored);
     if !begun.is_empty() {
         record_changes(tx, &before);
@@ -201,20 +202,15 @@ fn skip_canary(tx: &mut Tx<'_>, name: &str) {
 /// The `force_update` of a deployed spec.
 fn force_update(service: &Service, spec: &ServiceSpec, is_forced: bool) -> u64 {
     let is_like = |other: &ServiceSpec| spec.task.is_like(&other.task);
-    let moves_route = |other| {
-        spec.options()
-            .http
-            .keys()
-            .any(|port| spec.route_moved_from(other, *port).is_some())
-    };
+    let moves_port = |other| spec.moves_port_of(other);
     let current = service.spec.task.force_update;
     match service.stable_spec() {
         _ if is_forced => current.wrapping_add(1),
-        _ if is_like(&service.spec) && !moves_route(&service.spec) => current,
+        _ if is_like(&service.spec) && !moves_port(&service.spec) => current,
         // The tasks that still serve this version need no replacement.
-        Some(stable) if is_like(stable) && !moves_route(stable) => stable.task.force_update,
-        // Only a new task proves that it listens on a route's new port.
-        Some(_) | None => current.wrapping_add(moves_route(&service.spec).into()),
+        Some(stable) if is_like(stable) && !moves_port(stable) => stable.task.force_update,
+        // Only a new task proves that it listens on a new port.
+        Some(_) | None => current.wrapping_add(moves_port(&service.spec).into()),
     }
 }
 
@@ -318,6 +314,10 @@ impl Executor<'_, '_> {
             return Ok(Begun::with(Effect::Created, None));
         };
         let baseline = service_view(self.tx, &service).before_start();
+        let mut service = Arc::unwrap_or_clone(service);
+        if self.verb == Verb::Up && service.spec.task.is_like(&spec.task) {
+            trial::resume(self.tx, &mut service);
+        }
         spec.task.force_update = force_update(&service, &spec, is_forced);
         let mut effect = Effect::Unchanged;
         // An update without a change would replace the spec that a rollback returns to.

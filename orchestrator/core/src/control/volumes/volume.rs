@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::base::ids::{NodeId, ServiceId};
 use crate::control::ControlError;
 use crate::objects::mount::MountSource;
+use crate::objects::options::update::TWO_WRITERS;
 use crate::objects::service::{PublishMode, UpdateOrder};
-use crate::objects::{Node, Service, ServiceSpec, SlotId, Task, VolumeClaim};
+use crate::objects::{Node, OneWriter, Service, ServiceSpec, SlotId, Task, VolumeClaim};
 use crate::store::{State, Tx};
 use crate::tasks::orchestrate::{self, cron};
 use crate::tasks::schedule;
@@ -129,13 +130,38 @@ fn switch_claims(
     Switch::by_user(tx, Source::Claimed { claims, on }).map_err(ControlError::FailedPrecondition)
 }
 
-/// A warning if the old and the new task of an update or a rollback would write to the same data.
-pub(crate) fn two_writers_warning(spec: &ServiceSpec) -> Option<String> {
+/// Whether a spec asks that the old and the new task of an update or a rollback overlap.
+fn asks_to_overlap(spec: &ServiceSpec) -> bool {
     let mut configs = spec.update.iter().chain(&spec.rollback);
     let mut ports = spec.endpoint.ports.iter();
     // Tasks with a host port always stop first.
-    let overlaps = configs.any(|config| config.order == UpdateOrder::StartFirst)
-        && !ports.any(|port| port.mode == PublishMode::Host);
+    configs.any(|config| config.order == UpdateOrder::StartFirst)
+        && !ports.any(|port| port.mode == PublishMode::Host)
+}
+
+/// Says that a project's service stops first after all, unless the deployed one does so too.
+pub(crate) fn one_writer_notice(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let is_overruled = |spec: &ServiceSpec| asks_to_overlap(spec) && spec.one_writer().is_some();
+    let deployed = state.service_by_name(&spec.name);
+    if !is_overruled(spec) || deployed.is_some_and(|it| is_overruled(&it.spec)) {
+        return None;
+    }
+    let reason = match spec.one_writer()? {
+        OneWriter::Store => "it is a database".to_owned(),
+        OneWriter::Data(path) => format!(
+            "it writes to {path}. If two versions may write there at once, as with uploads, put \
+             '{TWO_WRITERS}: \"true\"' under its labels"
+        ),
+    };
+    Some(format!(
+        "{} stops before a new version starts, because {reason}",
+        spec.name
+    ))
+}
+
+/// A warning if the old and the new task of a service outside of projects write to the same data.
+pub(crate) fn two_writers_warning(spec: &ServiceSpec) -> Option<String> {
+    let overlaps = asks_to_overlap(spec) && !spec.is_of_project();
     let mounts = spec.task.container.mounts.iter();
     let mut shared = mounts.filter(|mount| overlaps && mount.holds_state());
     let data = shared.find_map(|mount| match &mount.source {

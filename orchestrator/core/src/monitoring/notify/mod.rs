@@ -6,11 +6,11 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::base::time::Timestamp;
-use crate::monitoring::problems::{Problem, ProblemKey, Severity, Subject};
+use crate::monitoring::problems::{Findings, Problem, ProblemKey, Severity, Subject};
 use crate::objects::Receiver;
 use crate::objects::receiver::{Delivery, Format, Incident};
 use crate::store::Tx;
@@ -18,12 +18,14 @@ use crate::store::Tx;
 /// A problem has ended when it was absent for this long. By then, a new leader has heard from all
 /// nodes.
 const QUIET: Duration = Duration::from_mins(1);
+/// An outage continues through a pause of this length, as while a broken task runs again.
+const OUTAGE_GAP: Duration = Duration::from_secs(30);
 /// How long news waits for more news.
 const GROUP_WAIT: Duration = Duration::from_secs(10);
 /// A receiver gets at most this many messages in [`RATE_WINDOW`].
 const RATE: usize = 5;
 const RATE_WINDOW: Duration = Duration::from_mins(10);
-/// Beyond the rate, a new critical problem waits only this long after the last message.
+/// Beyond the rate, news of a critical problem waits only this long after the last message.
 const CRITICAL_PAUSE: Duration = Duration::from_mins(1);
 /// Time between the requests of a periodic format.
 const PERIOD: Duration = Duration::from_mins(1);
@@ -69,8 +71,16 @@ pub struct Failure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     InGrace,
+    /// In grace again, before the receiver has learned of its earlier end.
+    Relapsed,
     Unannounced,
     Announced,
+}
+
+/// What the problems have in common by which one service fails its clients now.
+struct Outage {
+    since: Timestamp,
+    is_announced: bool,
 }
 
 /// The leader's state for one receiver.
@@ -100,6 +110,7 @@ impl Outbox {
             let key = &incident.key;
             let problem = Problem {
                 key: key.clone(),
+                outage: incident.outage.clone(),
                 ..Problem::new(key.kind, "", "")
             };
             let phase = if incident.is_announced {
@@ -133,9 +144,10 @@ impl Outbox {
     }
 
     /// Takes the current problems, and returns the message that is due.
-    pub fn poll(&mut self, problems: &[Problem], now: Timestamp) -> Option<Message> {
+    pub fn poll(&mut self, findings: &Findings, now: Timestamp) -> Option<Message> {
         if self.format != Format::Heartbeat {
-            self.track(problems, now);
+            self.prolong(findings, now);
+            self.track(&findings.problems, now);
         }
         let message = self.message(now);
         self.news_since = message.has_news().then(|| self.news_since.unwrap_or(now));
@@ -159,17 +171,48 @@ impl Outbox {
             times.filter(|at| !has_passed(span, **at, now)).count()
         };
         let is_critical = |alert: &Alert| alert.problem.key.kind.severity() == Severity::Critical;
+        let mut news = message.started.iter().chain(&message.resolved);
         sent_within(RATE_WINDOW) < RATE
-            || (message.started.iter().any(is_critical) && sent_within(CRITICAL_PAUSE) == 0)
+            || (news.any(is_critical) && sent_within(CRITICAL_PAUSE) == 0)
+    }
+
+    /// Notes which problems go on. An outage does so in any of its forms, and until its service has
+    /// shown that it serves.
+    fn prolong(&mut self, findings: &Findings, now: Timestamp) {
+        let present = BTreeSet::from_iter(findings.problems.iter().map(|it| &it.key));
+        let outages = findings.problems.iter().filter_map(|it| it.outage.as_ref());
+        let failing = BTreeSet::from_iter(outages.chain(&findings.unproven));
+        for (key, (phase, alert)) in &mut self.tracked {
+            let outage = alert.problem.outage.as_ref();
+            if !present.contains(key) && !outage.is_some_and(|it| failing.contains(it)) {
+                continue;
+            }
+            if *phase == Phase::Announced && has_passed(QUIET, alert.seen_at, now) {
+                (*phase, alert.since) = (Phase::Relapsed, now);
+            }
+            alert.seen_at = now;
+        }
     }
 
     fn track(&mut self, problems: &[Problem], now: Timestamp) {
+        let mut outages = BTreeMap::<String, Outage>::new();
+        for (phase, alert) in self.tracked.values().filter(|(_, it)| it.seen_at == now) {
+            if let Some(service) = &alert.problem.outage {
+                let outage = outages.entry(service.clone()).or_insert(Outage {
+                    since: alert.since,
+                    is_announced: false,
+                });
+                outage.since = outage.since.min(alert.since);
+                outage.is_announced |= *phase == Phase::Announced;
+            }
+        }
         for problem in problems {
             let key = &problem.key;
             let room = match key.kind.severity() {
                 Severity::Critical => MAX_TRACKED,
                 Severity::Warning => MAX_TRACKED / 2,
             };
+            let outage = problem.outage.as_ref().and_then(|it| outages.get(it));
             // Another leader's clock may have been ahead.
             let began = problem.occurred_at.map_or(now, |at| at.max(now));
             let (mut phase, since) = match self.tracked.get(key) {
@@ -179,9 +222,12 @@ impl Outbox {
                 Some((phase, alert)) => (*phase, alert.since),
                 None if key.is_about(Subject::Receiver, &self.name) => continue,
                 None if self.tracked.len() >= room => continue,
-                None => (Phase::InGrace, began),
+                None => (Phase::InGrace, outage.map_or(began, |it| it.since)),
             };
-            if phase == Phase::InGrace && has_passed(problem.grace, since, now) {
+            let is_in_grace = matches!(phase, Phase::InGrace | Phase::Relapsed);
+            if outage.is_some_and(|it| it.is_announced) {
+                phase = Phase::Announced;
+            } else if is_in_grace && has_passed(problem.grace, since, now) {
                 phase = Phase::Unannounced;
             }
             let alert = Alert {
@@ -191,10 +237,17 @@ impl Outbox {
             };
             self.tracked.insert(key.clone(), (phase, alert));
         }
-        self.tracked.retain(|key, (phase, alert)| match phase {
-            Phase::InGrace => alert.seen_at == now,
-            Phase::Announced if key.kind.is_event() => !has_passed(QUIET, alert.seen_at, now),
-            Phase::Announced | Phase::Unannounced => true,
+        self.tracked.retain(|key, (phase, alert)| {
+            let is_paused = key.kind.is_outage() && !has_passed(OUTAGE_GAP, alert.seen_at, now);
+            let goes_on = alert.seen_at == now || is_paused;
+            if *phase == Phase::Relapsed && !goes_on {
+                *phase = Phase::Announced;
+            }
+            match phase {
+                Phase::InGrace => goes_on,
+                Phase::Announced if key.kind.is_event() => !has_passed(QUIET, alert.seen_at, now),
+                Phase::Announced | Phase::Relapsed | Phase::Unannounced => true,
+            }
         });
     }
 
@@ -204,7 +257,13 @@ impl Outbox {
         let mut message = Message::default();
         for (phase, alert) in tracked {
             let list = match phase {
-                Phase::InGrace => continue,
+                Phase::InGrace | Phase::Relapsed => continue,
+                // Alertmanager takes an alert that is not repeated for resolved.
+                Phase::Announced
+                    if alert.problem.key.kind.is_event() && !self.format.is_periodic() =>
+                {
+                    continue;
+                }
                 Phase::Unannounced if alert.problem.key.kind.is_event() => &mut message.started,
                 _ if has_passed(QUIET, alert.seen_at, now) => &mut message.resolved,
                 Phase::Unannounced => &mut message.started,
@@ -260,6 +319,7 @@ impl Outbox {
             key: alert.problem.key.clone(),
             since: alert.since,
             is_announced: *phase == Phase::Announced,
+            outage: alert.problem.outage.clone(),
         });
         Delivery {
             incidents: incidents.collect(),
@@ -273,6 +333,36 @@ impl Message {
     fn has_news(&self) -> bool {
         !self.started.is_empty() || !self.resolved.is_empty()
     }
+}
+
+/// Sorts the alerts of a list by their causes, so that people get one entry for each.
+pub fn by_cause(alerts: &[Alert]) -> Vec<Vec<&Alert>> {
+    let mut nodes = BTreeMap::new();
+    for problem in alerts.iter().map(|alert| &alert.problem) {
+        nodes.extend(problem.outage.as_ref().zip(problem.lost_node.as_ref()));
+    }
+    let cause_of = |problem: &Problem| {
+        let service = problem.outage.as_ref().or_else(|| {
+            (problem.key.kind.subject() == Subject::Service).then_some(&problem.key.object)
+        });
+        let node = problem
+            .lost_node
+            .as_ref()
+            .or_else(|| nodes.get(service?).copied());
+        let of_node = node.map(|name| (Subject::Node, name.clone()));
+        of_node.or_else(|| Some((Subject::Service, service?.clone())))
+    };
+    let (mut causes, mut groups) = (Vec::new(), Vec::<Vec<_>>::new());
+    for alert in alerts {
+        let cause = cause_of(&alert.problem);
+        if let Some(index) = causes.iter().position(|it| cause.is_some() && *it == cause) {
+            groups[index].push(alert);
+        } else {
+            causes.push(cause);
+            groups.push(vec![alert]);
+        }
+    }
+    groups
 }
 
 /// Stores a receiver's delivery, unless it was removed, or replaced by one of the same name.

@@ -16,6 +16,13 @@ struct Leader {
     occurred_at: Option<Timestamp>,
 }
 
+fn found(problems: Vec<Problem>) -> Findings {
+    Findings {
+        problems,
+        ..Findings::default()
+    }
+}
+
 impl Leader {
     fn new(format: Format) -> Self {
         let receiver = Receiver {
@@ -45,6 +52,7 @@ impl Leader {
     fn run(&mut self, seconds: u64, down: &[&str]) -> Vec<String> {
         let problems = Vec::from_iter(down.iter().map(|name| Problem {
             occurred_at: self.occurred_at,
+            outage: self.kind.is_outage().then(|| (*name).to_owned()),
             ..Problem::new(self.kind, *name, "")
         }));
         let mut requests = Vec::new();
@@ -54,7 +62,7 @@ impl Leader {
             problems
                 .iter_mut()
                 .for_each(|problem| problem.detail = second.to_string());
-            if let Some(message) = self.outbox.poll(&problems, self.now) {
+            if let Some(message) = self.outbox.poll(&found(problems), self.now) {
                 let lists = [
                     ("+", &message.started),
                     ("=", &message.ongoing),
@@ -85,9 +93,33 @@ impl Leader {
 fn short_problems_cause_no_message_and_no_write() {
     let mut leader = Leader::new(Format::Json);
     for _ in 0..10 {
-        assert!(leader.run(50, &["a"]).is_empty() && leader.run(5, &[]).is_empty());
+        assert!(leader.run(50, &["a"]).is_empty() && leader.run(30, &[]).is_empty());
     }
     assert_eq!(leader.writes, 0);
+}
+
+#[test]
+fn outage_is_told_once_through_restarts_and_changes_of_its_kind() {
+    let (mut leader, mut requests) = (Leader::new(Format::Json), Vec::new());
+    for kind in [Kind::ServiceDown, Kind::PortRefusing].repeat(5) {
+        leader.kind = kind;
+        requests.extend(leader.run(20, &["a"]));
+        requests.extend(leader.run(10, &[]));
+    }
+    assert_eq!(requests.len(), 1);
+    assert_eq!(leader.run(100, &[]), ["-a-a"]);
+}
+
+#[test]
+fn new_outage_is_told_although_the_receiver_has_missed_the_end_of_the_last() {
+    let mut leader = Leader::new(Format::Json);
+    assert_eq!(leader.run(100, &["a"]), ["+a"]);
+    leader.refusal = Some(Duration::from_mins(2));
+    assert_eq!(leader.run(100, &[]), ["-a"]);
+    leader.refusal = None;
+    assert_eq!(leader.run(120, &["a"]), ["+a"]);
+    leader.outbox.sent_at = vec![leader.now; RATE];
+    assert_eq!(leader.run(80, &[]), ["-a"], "an end is beyond the rate too");
 }
 
 #[test]
@@ -161,8 +193,9 @@ fn flood_of_warnings_is_bounded_and_leaves_room_for_an_outage() {
     let warning = |number: usize| Problem::new(Kind::TasksMissing, number.to_string(), "");
     let mut problems = Vec::from_iter((0..2 * MAX_TRACKED).map(warning));
     problems.push(Problem::new(Kind::ServiceDown, "db", ""));
+    let findings = found(problems);
     let message =
-        (0..3).find_map(|minute| outbox.poll(&problems, now + Duration::from_mins(minute)));
+        (0..3).find_map(|minute| outbox.poll(&findings, now + Duration::from_mins(minute)));
     let started = message.unwrap().started;
     assert_eq!(started.len(), MAX_TRACKED / 2 + 1);
     assert_eq!(started[0].problem.key.object, "db");

@@ -2,23 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
 
-use super::service::{active_tasks, live_tasks, of_service};
+use super::service::{LISTEN_TIMEOUT, active_tasks, live_tasks, of_service};
 use super::{Kind, Problem};
 use crate::base::time::Timestamp;
+use crate::monitoring::health::Health;
 use crate::networking::http::routes::{self, Route};
 use crate::networking::http::traffic::{self, Counts};
 use crate::networking::primary;
+use crate::objects::answer::Answer;
 use crate::objects::net::Protocol;
 use crate::objects::options::http::Location;
-use crate::objects::token::stack_of;
 use crate::objects::{Service, Task};
 use crate::store::State;
 use crate::usage::{Refusal, Reports, RouteSample};
-
-/// How long a new task may take to listen before that is shown.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the nodes have seen of the clients of all services.
 #[derive(Debug)]
@@ -59,7 +56,7 @@ impl<'a> Clients<'a> {
                     "no task accepts connections on port {port}. Check that the program uses this \
                  port, and listens on 0.0.0.0 rather than on localhost"
                 );
-                Problem::new(Kind::PortRefusing, &service.spec.name, detail)
+                Problem::new(Kind::PortRefusing, &service.spec.name, detail).after_half_a_minute()
             });
         let failing = routes::locations(&service.spec).filter_map(|location| {
             let (errors, name) = (self.errors(service, location)?, &service.spec.name);
@@ -68,21 +65,16 @@ impl<'a> Clients<'a> {
         });
         let mut own = super::proxy::problems(self.state, self.reports, service, self.now);
         own.extend(super::ports::of_store(self.state, service));
-        let (found, stack) = (
-            refusing.into_iter().chain(failing).chain(own),
-            stack_of(&service.spec.labels),
-        );
-        found.map(|problem| problem.in_stack(stack)).collect()
+        let found = refusing.into_iter().chain(failing).chain(own);
+        found.map(|problem| problem.of(service)).collect()
     }
 
-    /// The summary of a problem by which a service fails its clients, if it has one.
-    pub fn failure(&self, service: &Service) -> Option<String> {
-        let mut problems = of_service(self.state, service, self.now);
-        problems.retain(|problem| matches!(problem.key.kind, Kind::ServiceDown | Kind::CrashLoop));
-        problems.extend(self.problems(service));
-        problems.retain(|problem| problem.key.kind != Kind::StoreExposed);
-        let key = &problems.first()?.key;
-        Some(key.kind.summary(&key.object))
+    /// Whether a service that should serve has no task that does, or its last visitors got errors.
+    pub(super) fn is_unproven(&self, service: &Service) -> bool {
+        let health = Health::of(self.state, service);
+        let mut traffic =
+            routes::locations(&service.spec).filter_map(|it| self.traffic(service, it));
+        health.wanted > 0 && (health.running == 0 || traffic.any(|it| it.ends_badly()))
     }
 
     /// Why the visitors of a route get errors, in a few words.
@@ -111,8 +103,8 @@ impl<'a> Clients<'a> {
         traffic::of_route(self.reports, &location.to_string())
     }
 
-    /// Errors from before today's tasks do not count, so a stopped or sleeping service has none.
-    /// Crashed tasks of the same version do, or each restart would hide them.
+    /// Errors count only if today's tasks have some too, so a stopped or sleeping service has none.
+    /// Crashed tasks of the same version are among those, or each restart would hide them.
     fn errors(&self, service: &Service, location: &Location) -> Option<String> {
         let live = Vec::from_iter(live_tasks(self.state, service));
         let crashed = self.state.tasks_of(Some(&service.id)).filter(|task| {
@@ -147,6 +139,7 @@ impl<'a> Clients<'a> {
     fn refuses(&self, task: &Task, port: u16) -> bool {
         if task.running_since.is_none() {
             return task.closed_port() == Some(port)
+                && task.port_answer() == Answer::Refused
                 && self.now.since(task.status.since) >= LISTEN_TIMEOUT;
         }
         // Many programs listen only on IPv4, and their clients fall back to it.

@@ -26,7 +26,10 @@ pub fn of_node(state: &State, node: &Node, reports: &Reports) -> Vec<Problem> {
     let outage = match node.current_fault() {
         Some(unfit) => Some(Problem::new(Kind::NodeUnfit, name, &unfit.cause)),
         None if node.status.state == NodeState::Ready => None,
-        None => Some(Problem::new(Kind::NodeNotReady, name, &node.status.message)),
+        None => Some(Problem {
+            lost_node: Some(name.to_owned()),
+            ..Problem::new(Kind::NodeNotReady, name, &node.status.message)
+        }),
     };
     // A drained node is probably being maintained.
     let minutes = if node.spec.availability == Availability::Drain {

@@ -16,9 +16,12 @@ mod updates;
 
 use std::time::Duration;
 
+use orch_project::Names;
+
 use crate::base::time::Timestamp;
+use crate::objects::Service;
 pub use crate::objects::problem::{Kind, ProblemKey, Severity, Subject};
-use crate::objects::token::Scope;
+use crate::objects::token::{Scope, stack_of};
 use crate::store::State;
 use crate::usage::Reports;
 pub use clients::Clients;
@@ -38,6 +41,32 @@ pub struct Problem {
     pub grace: Duration,
     /// When its cause happened. A later time is news, even while the problem lasts.
     pub occurred_at: Option<Timestamp>,
+    /// The service whose outage it is.
+    pub outage: Option<String>,
+    /// The name of the node that is down, if that is its cause.
+    pub lost_node: Option<String>,
+}
+
+/// What notifications are made from.
+#[derive(Debug, Clone, Default)]
+pub struct Findings {
+    /// See [`all`].
+    pub problems: Vec<Problem>,
+    /// The services that have not shown that they serve. That alone is no problem, as in a first
+    /// start, but it ends no outage either.
+    pub unproven: Names,
+}
+
+impl Findings {
+    /// Those of the whole cluster.
+    pub fn of(state: &State, reports: &Reports, now: Timestamp) -> Self {
+        let clients = Clients::new(state, reports, now);
+        let unproven = state.services().filter(|it| clients.is_unproven(it));
+        Self {
+            problems: all(state, reports, now),
+            unproven: unproven.map(|it| it.spec.name.clone()).collect(),
+        }
+    }
 }
 
 impl Problem {
@@ -53,6 +82,8 @@ impl Problem {
             task_error: None,
             grace: Duration::from_mins(1),
             occurred_at: None,
+            outage: None,
+            lost_node: None,
         }
     }
 
@@ -72,6 +103,17 @@ impl Problem {
 
     fn in_stack(mut self, stack: Option<&str>) -> Self {
         self.key.stack = stack.map(str::to_owned);
+        self
+    }
+
+    fn of(mut self, service: &Service) -> Self {
+        self.outage = self.key.kind.is_outage().then(|| service.spec.name.clone());
+        self.in_stack(stack_of(&service.spec.labels))
+    }
+
+    /// For what took half of the usual grace to find.
+    fn after_half_a_minute(mut self) -> Self {
+        self.grace = Duration::from_secs(30);
         self
     }
 
@@ -102,6 +144,7 @@ pub fn all(state: &State, reports: &Reports, now: Timestamp) -> Vec<Problem> {
     );
     for stack in state.stacks() {
         all.extend(updates::of_stack(state, &stack.name, now));
+        all.extend(updates::unfinished(state, &stack.name));
         all.extend(updates::of_restore(state, stack));
     }
     all.extend(state.nodes().flat_map(|node| of_node(state, node, reports)));

@@ -8,17 +8,20 @@ use crate::base::time::Timestamp;
 use crate::monitoring::health::{
     Condition, Health, fails_its_check, is_on_lost_node, is_stalled, need,
 };
+use crate::objects::answer::Answer;
 use crate::objects::options::volumes::Policy;
 use crate::objects::token::stack_of;
 use crate::objects::{Cause, Hindrance, Reason, Service, Task, Volume};
 use crate::store::State;
 use crate::tasks::orchestrate::{hindrance, sleeping_tasks};
 use crate::tasks::task_state::TaskState;
-use crate::volumes::volume_binding::{describe_switch, switches, unavailability};
+use crate::volumes::volume_binding::{Ways, describe_switch, describe_unavailability, switches};
 use crate::volumes::volume_lifecycle::{backup_deadline, describe_passed_over, recovery_gap};
 
 /// How long a task may take to come up. Large images and migrations need minutes.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
+/// How long a new task may take to answer on a port before that is shown.
+pub(super) const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Tasks that keep ending within this time serve nobody.
 const BRIEF_UPTIME: Duration = Duration::from_secs(7);
 /// How long the loss of an automatic recovery counts as a problem.
@@ -35,8 +38,9 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
     let found = [
         never_stays_up(state, service, now)
             .or_else(|| of_condition(state, service))
+            .or_else(|| gives_no_answer(state, service, now))
             .or_else(|| stuck_task(state, service, now)),
-        updates::paused(service),
+        updates::paused(state, service),
         updates::rolled_back(service, now),
         crash_loop(state, service, now),
         super::primary::of_service(state, service),
@@ -47,12 +51,41 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
             .wake_refusal(service)
             .map(|cause| Problem::new(Kind::WakeRefused, name, cause).at_once()),
     ];
-    let stack = stack_of(&service.spec.labels);
-    found
-        .into_iter()
-        .flatten()
-        .map(|problem| problem.in_stack(stack))
-        .collect()
+    let found = found.into_iter().flatten();
+    found.map(|problem| problem.of(service)).collect()
+}
+
+/// Its tasks listen, but none has passed its probe. They get the clients all the same.
+fn gives_no_answer(state: &State, service: &Service, now: Timestamp) -> Option<Problem> {
+    let is_silent =
+        |task: &Task| task.closed_port().is_some() && task.port_answer() > Answer::Refused;
+    let mut tasks = active_tasks(state, service);
+    let task = tasks.find(|it| is_silent(it) && now.since(it.status.since) >= LISTEN_TIMEOUT)?;
+    let detail = format!(
+        "port {} has {}",
+        task.closed_port()?,
+        task.port_answer().shortfall()
+    );
+    active_tasks(state, service)
+        .all(|task| task.closed_port().is_some())
+        .then(|| Problem::new(Kind::ServiceDown, &service.spec.name, detail).after_half_a_minute())
+}
+
+/// The name of a node that is down, and that has this volume.
+fn lost_owner(state: &State, volume: &Volume) -> Option<String> {
+    let node = state.node(volume.owner()?)?;
+    (!node.may_serve()).then(|| node.name().to_owned())
+}
+
+/// The same for a service's data or tasks.
+fn lost_node(state: &State, service: &Service) -> Option<String> {
+    let of_data = state
+        .volumes_of(&service.id)
+        .find_map(|it| lost_owner(state, it));
+    of_data.or_else(|| {
+        let task = live_tasks(state, service).find(|task| is_on_lost_node(state, task))?;
+        Some(state.node(task.node.as_ref()?)?.name().to_owned())
+    })
 }
 
 pub(super) fn live_tasks<'a>(
@@ -89,6 +122,7 @@ fn of_condition(state: &State, service: &Service) -> Option<Problem> {
         | Condition::Working
         | Condition::Done => return None,
     };
+    problem.lost_node = lost_node(state, service);
     match obstacle(state, service).or_else(|| silent_fault(state, service, &health)) {
         Some(obstacle) => problem.detail = obstacle,
         None => problem.task_error = health.error.map(str::to_owned),
@@ -273,7 +307,8 @@ fn skipped_run(service: &Service) -> Option<Problem> {
 
 /// With `prefer`, tasks start without the data instead of waiting for it.
 fn why_unavailable(state: &State, volume: &Volume) -> Option<String> {
-    unavailability(state, volume).filter(|_| volume.policy != Policy::Prefer)
+    describe_unavailability(state, volume, Ways::KeepingData)
+        .filter(|_| volume.policy != Policy::Prefer)
 }
 
 /// The problems of a volume. The errors of operations are left out: they quote other programs.
@@ -287,8 +322,10 @@ pub fn of_volume(state: &State, volume: &Volume, now: Timestamp) -> Vec<Problem>
         .as_ref()
         .is_some_and(|retry| retry.at.is_some());
     let found = [
-        why_unavailable(state, volume)
-            .map(|why| Problem::new(Kind::VolumeUnavailable, &volume.name, why)),
+        why_unavailable(state, volume).map(|why| Problem {
+            lost_node: lost_owner(state, volume),
+            ..Problem::new(Kind::VolumeUnavailable, &volume.name, why)
+        }),
         (volume.loss.as_ref())
             .filter(|loss| now.since(loss.recovered_at) < LOSS_NOTICE)
             .map(|loss| {

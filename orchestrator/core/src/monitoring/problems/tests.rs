@@ -122,11 +122,13 @@ fn database_of_a_dead_node_has_the_way_out_and_only_its_stack_sees_it() {
     bench.set_node(0, NodeState::Down);
     let problems = found(&bench);
     assert_eq!(problems[0].key.kind, Kind::ServiceDown);
-    assert!(
-        problems[0].detail.contains("orchctl volume forget data"),
-        "{problems:?}"
-    );
-    assert!(!format!("{problems:?}").contains("restic"));
+    assert!(problems[0].detail.contains("bring n1 back"), "{problems:?}");
+    let texts = format!("{problems:?}");
+    assert!(!texts.contains("restic") && !texts.contains("forget"));
+    let mut critical = problems
+        .iter()
+        .filter(|it| it.key.kind.severity() == Severity::Critical);
+    assert!(critical.all(|it| it.lost_node.is_some()), "{problems:?}");
     for (stack, count) in [("shop", 4), ("blog", 1)] {
         let scope = Scope::Stacks([stack.to_owned()].into());
         assert_eq!(

@@ -81,19 +81,28 @@ impl RouteSample {
         total
     }
 
-    /// The responses since the last good interval, if they show a lasting failure. Intervals
-    /// without requests are neither good nor bad, and those before `uptime` do not count.
+    /// The intervals since the last good one, the latest first, with their indexes. Those without
+    /// requests are neither good nor bad.
+    fn bad_intervals(&self) -> impl Iterator<Item = (usize, Counts)> {
+        let all = self.intervals().enumerate();
+        all.filter(|(_, counts)| counts.requests > 0)
+            .take_while(|(_, counts)| counts.errors >= counts.requests.div_ceil(BAD_SHARE))
+    }
+
+    /// Whether its latest requests have failed.
+    pub(crate) fn ends_badly(&self) -> bool {
+        self.bad_intervals().next().is_some()
+    }
+
+    /// Their responses, if they show a lasting failure, and one of them is within `uptime`.
     pub(crate) fn failure(&self, uptime: Duration) -> Option<Counts> {
-        let all = self.intervals().take(interval_at(uptime)).enumerate();
-        let bad = all
-            .filter(|(_, counts)| counts.requests > 0)
-            .take_while(|(_, counts)| counts.errors >= counts.requests.div_ceil(BAD_SHARE));
         let (mut sum, mut latest, mut span) = (Counts::default(), None, 0);
-        for (index, counts) in bad {
+        for (index, counts) in self.bad_intervals() {
             sum += counts;
             span = index + 1 - *latest.get_or_insert(index);
         }
-        (span >= LASTING_INTERVALS && sum.errors >= MIN_ERRORS).then_some(sum)
+        let is_current = latest? < interval_at(uptime);
+        (is_current && span >= LASTING_INTERVALS && sum.errors >= MIN_ERRORS).then_some(sum)
     }
 }
 

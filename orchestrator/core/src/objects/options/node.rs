@@ -4,7 +4,7 @@ pub use orch_common::labels::node::{DRAIN_MAX_UNAVAILABLE, DRAIN_ORDER};
 
 use super::{Errors, Labels, OptionError, Parse, options_of};
 
-/// The options of a node. The default is the same as in Swarm: everything stops at once.
+/// The options of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeOptions {
     /// What happens first when the node is drained.
@@ -17,8 +17,10 @@ pub struct NodeOptions {
 /// What happens first when a node is drained.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DrainOrder {
-    /// The task stops, then its replacement starts.
+    /// As in the updates of a Compose service without data. All other tasks stop first.
     #[default]
+    OfService,
+    /// The task stops, then its replacement starts.
     StopFirst,
     /// The task stops once its replacement runs and is healthy.
     StartFirst,

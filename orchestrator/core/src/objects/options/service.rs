@@ -11,7 +11,9 @@ use super::http::{self, HttpPort};
 use super::policy::Policy;
 use super::rebalance::{REBALANCE, is_automatic};
 use super::sleep::{self, SleepOptions};
-use super::update::{CANARY, PROGRESS_DEADLINE, canary_percent, progress_deadline};
+use super::update::{
+    CANARY, PROGRESS_DEADLINE, TWO_WRITERS, allows_two_writers, canary_percent, progress_deadline,
+};
 use super::volumes::VolumeOptions;
 use super::{Errors, Labels, OptionError, Parse, cron, options_of, placement, policy, volumes};
 
@@ -32,6 +34,8 @@ pub struct ServiceOptions {
     pub progress_deadline: Option<Duration>,
     /// The canary's share of new connections; `None` if updates have no canary.
     pub canary_percent: Option<u8>,
+    /// Whether two versions may write to its data at once.
+    pub allows_two_writers: bool,
     /// Overrides the swarm's delay for its tasks.
     pub host_loss_delay: Option<Duration>,
     /// Whether its tasks are spread again without a user's request.
@@ -62,6 +66,7 @@ impl Parse for ServiceOptions {
             timing: Timing::parse(labels),
             progress_deadline: errors.note(progress_deadline(labels)).flatten(),
             canary_percent: errors.note(canary_percent(labels)).flatten(),
+            allows_two_writers: errors.note(allows_two_writers(labels)).unwrap_or(false),
             host_loss_delay: errors.note(host_loss_delay(labels)).flatten(),
             rebalances: errors.note(is_automatic(labels)).unwrap_or(false),
             always_fails_over: errors
@@ -89,6 +94,7 @@ impl ServiceOptions {
 pub(crate) enum ServiceLabel {
     ProgressDeadline,
     Canary,
+    TwoWriters,
     HostLossDelay,
     Rebalance,
     Failover,
@@ -107,6 +113,7 @@ impl ServiceLabel {
         Some(match key {
             PROGRESS_DEADLINE => Self::ProgressDeadline,
             CANARY => Self::Canary,
+            TWO_WRITERS => Self::TwoWriters,
             HOST_LOSS_DELAY => Self::HostLossDelay,
             REBALANCE => Self::Rebalance,
             placement::FAILOVER => Self::Failover,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use orch_common::labels::update::{CANARY, PROGRESS_DEADLINE};
+pub use orch_common::labels::update::{CANARY, PROGRESS_DEADLINE, TWO_WRITERS};
 
 use super::{Labels, OptionError, parse_option_time};
 
@@ -27,4 +27,12 @@ pub(super) fn canary_percent(labels: &Labels) -> Result<Option<u8>, OptionError>
             .ok_or_else(|| OptionError::value(CANARY, value, "a whole percentage from 1% to 100%"))
     };
     labels.get(CANARY).map(parse).transpose()
+}
+
+/// Whether a service's labels allow two versions to write to its data.
+pub(super) fn allows_two_writers(labels: &Labels) -> Result<bool, OptionError> {
+    labels.get(TWO_WRITERS).map_or(Ok(false), |value| {
+        let refuse = |_| OptionError::value(TWO_WRITERS, value, "\"true\" or \"false\"");
+        value.parse().map_err(refuse)
+    })
 }

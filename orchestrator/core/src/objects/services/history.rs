@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use orch_project::Names;
 use orch_project::history::{Change, Origin, Outcome};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,9 @@ pub struct HistoryEntry {
     pub origin: Origin,
     /// What it changes, by service.
     pub changes: BTreeMap<String, BTreeSet<Change>>,
+    /// The services with changes that it has never reached.
+    #[serde(default, skip_serializing_if = "Names::is_empty")]
+    pub skipped: Names,
     /// Its plan, until that has ended.
     pub plan: Option<PlanId>,
     /// The `spec_version` with which each service must serve for it to succeed; `None` once its
@@ -40,6 +44,9 @@ pub struct HistoryEntry {
     /// The project's services after its success, while a rollback can return to it. Jobs and
     /// finished one-shots are left out.
     pub specs: Option<BTreeMap<String, ServiceSpec>>,
+    /// For each of those, the entries of its environment that the Compose files did not have.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub external_variables: BTreeMap<String, Names>,
     /// The named checkpoints that were made while it ran. It keeps its specs for them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub checkpoints: BTreeSet<PlanId>,
@@ -49,7 +56,7 @@ pub struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// Whether a rollback can return to it, and nothing has spoken against it since its success.
+    /// Whether a rollback can return to it, and none has undone it.
     pub fn is_way_back(&self) -> bool {
         self.specs.is_some() && self.outcome == Outcome::Succeeded && !self.is_retired
     }

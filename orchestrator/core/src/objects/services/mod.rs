@@ -12,3 +12,4 @@ pub mod sleep;
 pub mod stack;
 pub(super) mod stats;
 pub(super) mod trial;
+pub(super) mod writers;

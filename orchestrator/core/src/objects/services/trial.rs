@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use orch_project::labels::PROJECT;
 use serde::{Deserialize, Serialize};
 
-use crate::objects::net::Frontend;
+use crate::objects::answer::Answers;
+use crate::objects::net::{Frontend, Protocol};
+use crate::objects::service::PortConfig;
 use crate::objects::token::stack_of;
 use crate::objects::{Service, ServiceSpec, SlotId, Task};
 
@@ -17,6 +19,9 @@ pub struct Trial {
     /// The slots in which a newer version may have written data. Their task history is too short
     /// to remember that.
     pub written: BTreeSet<SlotId>,
+    /// What the stable tasks have answered. That outlives them, and their place in the history.
+    #[serde(default, skip_serializing_if = "Answers::is_empty")]
+    pub answers: Answers,
 }
 
 impl Service {
@@ -41,6 +46,11 @@ impl Service {
         else {
             return None;
         };
+        self.stable_target_of(task, published, protocol)
+    }
+
+    /// The same for a published port that is given by its number.
+    pub fn stable_target_of(&self, task: &Task, published: u16, protocol: Protocol) -> Option<u16> {
         let ports = self.stable_spec()?.endpoint.ports.iter();
         let mut same =
             ports.filter(|port| port.published == Some(published) && port.protocol == protocol);
@@ -61,6 +71,20 @@ impl Service {
 }
 
 impl ServiceSpec {
+    /// Whether a route or a published port of `old` leads to another port of the container now.
+    pub(crate) fn moves_port_of(&self, old: &Self) -> bool {
+        let (ports, before) = (&self.endpoint.ports, &old.endpoint.ports);
+        let is_moved = |new: &PortConfig| {
+            let same = before
+                .iter()
+                .filter(|it| (it.published, it.protocol) == (new.published, new.protocol));
+            let targets = Vec::from_iter(same.map(|it| it.target));
+            new.published.is_some() && !targets.is_empty() && !targets.contains(&new.target)
+        };
+        let mut routed = self.options().http.keys();
+        ports.iter().any(is_moved) || routed.any(|port| self.route_moved_from(old, *port).is_some())
+    }
+
     /// Whether `orchctl compose` has made it.
     pub fn is_of_project(&self) -> bool {
         let project = self.task.container.labels.get(PROJECT);
@@ -76,6 +100,11 @@ impl ServiceSpec {
     /// Whether the HTTP proxy sends requests to it.
     pub fn is_routed(&self) -> bool {
         !self.options().http.is_empty()
+    }
+
+    /// Whether clients outside of the cluster reach it, by a route or a published port.
+    pub fn has_visitors(&self) -> bool {
+        self.is_routed() || !self.endpoint.ports.is_empty()
     }
 
     /// The port that got the requests for `port` in an `earlier` spec, if that was another one.

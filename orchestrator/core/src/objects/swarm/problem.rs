@@ -17,6 +17,7 @@ pub enum Kind {
     UpdatePaused,
     RolledBack,
     StackRolledBack,
+    DeploymentUnfinished,
     RestoreFailed,
     TaskStuck,
     NoPrimary,
@@ -119,6 +120,7 @@ impl Kind {
             Self::UpdatePaused => (Service, Warning, "has a paused update"),
             Self::RolledBack => (Service, Warning, "was rolled back"),
             Self::StackRolledBack => (Stack, Warning, "was rolled back"),
+            Self::DeploymentUnfinished => (Stack, Warning, "runs old code after a newer job"),
             Self::RestoreFailed => (Stack, Critical, "is stopped after a failed restore"),
             Self::TaskStuck => (Service, Warning, "has a task that does not come up"),
             Self::NoPrimary => (Service, Critical, "has no confirmed primary"),
@@ -170,6 +172,14 @@ impl Kind {
     /// Whether it reports something that has happened, so that its end is no news.
     pub fn is_event(self) -> bool {
         matches!(self, Self::RolledBack | Self::StackRolledBack)
+    }
+
+    /// Whether it is a way in which a service fails its clients. One outage can take several.
+    pub fn is_outage(self) -> bool {
+        matches!(
+            self,
+            Self::ServiceDown | Self::PortRefusing | Self::HttpRouteFailing | Self::NoPrimary
+        )
     }
 
     /// The type of its object.

@@ -106,4 +106,7 @@ pub struct Incident {
     pub since: Timestamp,
     /// Whether the receiver has accepted a message about it.
     pub is_announced: bool,
+    /// The service whose outage it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<String>,
 }

@@ -158,6 +158,14 @@ pub struct Ulimit {
 }
 
 impl ContainerSpec {
+    /// The entries of its environment that have a value.
+    pub fn variables(&self) -> BTreeMap<&str, &str> {
+        self.env
+            .iter()
+            .filter_map(|entry| entry.split_once('='))
+            .collect()
+    }
+
     /// The options in its labels.
     pub fn options(&self) -> &ContainerOptions {
         self.labels.options()

@@ -1,5 +1,6 @@
 //! Tasks, and what they run.
 
+pub mod answer;
 pub(super) mod attachment;
 pub(super) mod container;
 pub(super) mod data;

@@ -4,6 +4,7 @@ use orch_common::{Cause, Check, Problem};
 use serde::{Deserialize, Serialize};
 
 use crate::base::time::Timestamp;
+use crate::objects::answer::{Answer, Answers};
 use crate::objects::options::primary::PrimaryAnswer;
 use crate::tasks::task_state::TaskState;
 
@@ -29,6 +30,9 @@ pub struct TaskStatus {
     /// The last result of its service's primary check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary_answer: Option<PrimaryAnswer>,
+    /// The best that its ports did whenever it was about to be replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answers: Option<Answers>,
     /// When it has inherited its container, by its node's clock. Older log lines are not its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited_at: Option<Timestamp>,
@@ -46,6 +50,7 @@ impl TaskStatus {
             cannot_stop: false,
             container: None,
             primary_answer: None,
+            answers: None,
             inherited_at: None,
         }
     }
@@ -100,9 +105,12 @@ pub struct ContainerStatus {
     /// Its health while it runs, if its check only reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<Check>,
-    /// A routed port that has not accepted a connection yet.
+    /// A port that does not answer yet as it must.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_port: Option<u16>,
+    /// The best answer of that port so far.
+    #[serde(default, skip_serializing_if = "Answer::is_refused")]
+    pub port_answer: Answer,
     /// Whether it can write to a volume. That may be one of its image, which no spec shows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_to_volume: bool,

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::{NetworkId, NodeId, ServiceId, TaskId};
 use crate::base::time::Timestamp;
+use crate::objects::answer::Answer;
 pub use crate::objects::attachment::{
     INTERFACE_SYSCTLS, NetworkAttachment, NetworkAttachmentConfig,
 };
@@ -234,7 +235,7 @@ impl Task {
     }
 
     /// Whether it serves clients while no task of its service is ready: it runs, and its check
-    /// only reports or a routed port is still closed.
+    /// only reports or a port does not answer yet.
     pub fn is_fallback(&self) -> bool {
         let is_unready = matches!(self.check(), Some(Check::Starting | Check::Unhealthy))
             || self.closed_port().is_some();
@@ -249,6 +250,12 @@ impl Task {
     /// See [`ContainerStatus::closed_port`].
     pub fn closed_port(&self) -> Option<u16> {
         self.status.container.as_ref()?.closed_port
+    }
+
+    /// See [`ContainerStatus::port_answer`].
+    pub fn port_answer(&self) -> Answer {
+        let container = self.status.container.as_ref();
+        container.map_or_default(|container| container.port_answer)
     }
 
     /// Whether its process is at work: it serves clients, or would if no task were healthy.

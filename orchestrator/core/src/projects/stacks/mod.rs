@@ -148,7 +148,7 @@ impl PlanRunner {
             {
                 continue;
             }
-            let Some(view) = step_view(tx, stored, index) else {
+            let Some(view) = step_view(tx, stored, index, tx.now()) else {
                 stored
                     .plan
                     .end(index, Err(Failure::new("it was removed meanwhile")));

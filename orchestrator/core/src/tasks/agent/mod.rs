@@ -17,6 +17,7 @@ pub use orch_common::cause::Exit;
 
 use crate::base::planted::{self, Fault};
 use crate::base::time::Timestamp;
+use crate::objects::answer::Answer;
 use crate::objects::mount::MountSource;
 pub use crate::objects::task::container_name;
 use crate::objects::task::{ContainerStatus, TaskStatus};
@@ -54,22 +55,22 @@ impl Container {
         }
     }
 
-    /// Notes that a routed port has not accepted a connection yet.
-    pub fn awaiting_port(&mut self, port: u16) {
+    /// Notes that a port does not answer yet as it must, and its best answer so far.
+    pub fn awaiting_port(&mut self, port: u16, answer: Answer) {
         if let ContainerState::Running { health, .. } = &mut self.state
             && health.serves()
         {
-            *health = Health::PortClosed(port);
+            *health = Health::PortClosed(port, answer);
         }
     }
 
-    fn closed_port(&self) -> Option<u16> {
+    fn closed_port(&self) -> Option<(u16, Answer)> {
         if let ContainerState::Running {
-            health: Health::PortClosed(port),
+            health: Health::PortClosed(port, answer),
             ..
         } = self.state
         {
-            return Some(port);
+            return Some((port, answer));
         }
         None
     }
@@ -102,8 +103,8 @@ pub enum Health {
     Healthy,
     /// No: its health check failed too often.
     Unhealthy,
-    /// Not yet: this routed port accepts no connections.
-    PortClosed(u16),
+    /// Not yet: this is the best answer of a port that must do better.
+    PortClosed(u16, Answer),
     /// Not now: a user has paused it.
     Paused,
     /// No: its process is being ended.
@@ -120,7 +121,7 @@ impl Health {
     fn status(self) -> (TaskState, &'static str) {
         match self {
             Self::Unchecked | Self::Healthy => (TaskState::Running, "started"),
-            Self::Starting | Self::PortClosed(_) => (TaskState::Starting, "starting"),
+            Self::Starting | Self::PortClosed(..) => (TaskState::Starting, "starting"),
             Self::Unhealthy => (TaskState::Starting, "unhealthy"),
             Self::Paused => (TaskState::Starting, "paused by a user"),
             Self::Ending => (TaskState::Starting, "ending"),
@@ -143,6 +144,10 @@ pub enum Action {
 
 /// The next step for a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a step is returned and matched, never stored"
+)]
 pub enum Step {
     /// Report this status to the managers, then ask again.
     Report(TaskStatus),
@@ -213,7 +218,7 @@ fn report_health(status: &TaskStatus, container: &Container) -> Option<Step> {
         Health::Starting => Some(Check::Starting),
         Health::Healthy => Some(Check::Healthy),
         Health::Unhealthy => Some(Check::Unhealthy),
-        Health::Unchecked | Health::PortClosed(_) | Health::Paused | Health::Ending => None,
+        Health::Unchecked | Health::PortClosed(..) | Health::Paused | Health::Ending => None,
     };
     let is_known = (seen.state, &seen.container) == (status.state, &status.container);
     Some(if is_known {
@@ -271,10 +276,8 @@ fn forward(desired: DesiredState, status: &TaskStatus, container: Option<&Contai
             if status.state == TaskState::Running && is_away != was_away {
                 return report(TaskState::Running, message, Some(container));
             }
-            let known_port = status
-                .container
-                .as_ref()
-                .and_then(|known| known.closed_port);
+            let known = status.container.as_ref();
+            let known_port = known.and_then(|it| Some((it.closed_port?, it.port_answer)));
             if status.state == state && container.closed_port() != known_port {
                 return report(state, message, Some(container));
             }
@@ -394,7 +397,8 @@ fn report(state: TaskState, message: &str, container: Option<&Container>) -> Ste
 
 fn observed(state: TaskState, message: &str, container: Option<&Container>) -> TaskStatus {
     let port = container.and_then(Container::closed_port);
-    let waiting = port.map(|port| format!("waiting for port {port} to accept connections"));
+    let waiting =
+        port.map(|(port, answer)| format!("waiting for port {port} to {}", answer.next_step()));
     let message = waiting.as_deref().unwrap_or(message);
     TaskStatus {
         container: container.map(container_status),
@@ -409,6 +413,7 @@ fn container_status(container: &Container) -> ContainerStatus {
         ContainerState::Running { pid, health } => (*pid, None, !health.serves()),
         ContainerState::Ended(exit) => (0, Some(exit.code), false),
     };
+    let (closed_port, port_answer) = container.closed_port().unzip();
     ContainerStatus {
         id: container.id.clone(),
         pid,
@@ -416,7 +421,8 @@ fn container_status(container: &Container) -> ContainerStatus {
         hostname: container.hostname.clone(),
         is_away,
         check: None,
-        closed_port: container.closed_port(),
+        closed_port,
+        port_answer: port_answer.unwrap_or_default(),
         writes_to_volume: container.writes_to_volume,
     }
 }

@@ -276,6 +276,7 @@ fn container_that_ran_out_of_memory_is_reported_with_this_reason() {
         hostname: "kafka-1".to_owned(),
         is_away: false,
         closed_port: None,
+        port_answer: Answer::Refused,
         writes_to_volume: false,
         check: None,
     };
@@ -411,7 +412,7 @@ fn routed_task_runs_only_when_it_is_healthy_and_its_port_is_open() {
         let labels = &mut std::sync::Arc::make_mut(&mut task.spec).container.labels;
         labels.insert("orch.health".to_owned(), mode.to_owned());
         let (open, mut closed) = (running(health), running(health));
-        closed.awaiting_port(80);
+        closed.awaiting_port(80, Answer::Refused);
         task.status = at(TaskState::Starting);
         for (container, port) in [(closed, Some(80)), (open, None)] {
             let Step::Report(status) = next(Some(&task), &task.status, Some(&container)) else {

@@ -13,14 +13,15 @@ mod waits;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::monitoring::may_overlap;
 use super::predicates::{is_drained, is_settled, node_of, replacement};
 use super::relocate;
 use super::slots::{Slot, Slots, should_restart};
-use super::trial::run_side_by_side;
+use super::trial::{has_trials, run_side_by_side};
 use super::wish::{Request, Successor, Wish};
 use crate::objects::node::Availability;
 use crate::objects::options::node::DrainOrder;
-use crate::objects::{Node, NodeOptions, Reason, SlotId, Task};
+use crate::objects::{Cause, Node, NodeOptions, Reason, SlotId, Task};
 use crate::store::{State, Tx};
 use crate::tasks::task_state::{DesiredState, TaskState};
 use crate::volumes::volume_binding::{self, Binding};
@@ -32,11 +33,19 @@ fn options(state: &State, task: &Task) -> NodeOptions {
 /// The wish for a slot, while those in `missing` have no serving task. With start-first, the old
 /// task continues until the new one serves. A task that must not be replaced runs to its end.
 pub(super) fn wish(tx: &Tx<'_>, id: &SlotId, slot: &Slot, missing: &BTreeSet<SlotId>) -> Wish {
+    // By default a drain ends, also if no other node can take the task.
+    let is_homeless = slot
+        .wanted()
+        .any(|it| it.status.cause == Some(Cause::Unschedulable));
+    let stops_now = |task: &Task| {
+        stops_first(tx, task)
+            || (is_homeless && options(tx, task).drain_order == DrainOrder::OfService)
+    };
     let mut leaving = staying(tx, slot);
     leaving.retain(|task| {
         may_leave(&options(tx, task), id, missing)
             && relocate::hold(tx, task) == Wish::Keep
-            && !(stops_first(tx, task) && order::holds_stop(tx, task))
+            && !(stops_now(task) && order::holds_stop(tx, task))
     });
     if leaving.is_empty() {
         return Wish::Keep;
@@ -45,7 +54,7 @@ pub(super) fn wish(tx: &Tx<'_>, id: &SlotId, slot: &Slot, missing: &BTreeSet<Slo
         .newest()
         .is_some_and(|newest| should_restart(newest, slot));
     let is_needed = again && replacement(tx, slot).is_none();
-    let stopping = leaving.iter().filter(|task| stops_first(tx, task));
+    let stopping = leaving.iter().filter(|task| stops_now(task));
     Request::new(Reason::Drain, leaving.first())
         .stopping(stopping, DesiredState::Shutdown)
         .with(is_needed.then_some(Successor::After(tx.now())))
@@ -59,7 +68,14 @@ fn stops_first(state: &State, task: &Task) -> bool {
     // The replacement has the service's current spec.
     let service = task.service().and_then(|id| state.service(id));
     let has_fixed_address = service.is_some_and(|service| service.spec.task.has_fixed_address());
-    options(state, task).drain_order == DrainOrder::StopFirst
+    let starts_first = match options(state, task).drain_order {
+        DrainOrder::StartFirst => true,
+        DrainOrder::StopFirst => false,
+        DrainOrder::OfService => {
+            !task.spec.is_stateful() && service.is_some_and(|it| has_trials(it) && may_overlap(it))
+        }
+    };
+    !starts_first
         || task.runs_once
         || has_fixed_address
         || matches!(task.slot(), Some(SlotId::Node(_)))

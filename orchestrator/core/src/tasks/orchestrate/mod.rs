@@ -46,7 +46,7 @@ pub(crate) use replicated::replica_slots;
 pub use sleep::sleep_obstacle;
 pub(crate) use sleep::sleeping_tasks;
 pub(crate) use tasks::stop;
-pub(crate) use trial::{has_finished, has_trials, serving_since, surviving_spec};
+pub(crate) use trial::{has_finished, has_survivors, has_trials, serving_since, surviving_spec};
 pub use view::{service_view, step_view};
 
 use std::sync::Arc;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::predicates::is_up_to_date;
 use super::slots::{Slot, Slots, should_restart};
 use crate::base::time::Timestamp;
+use crate::objects::answer::Answer;
 use crate::objects::service::{UpdateConfig, UpdateOrder, UpdateState};
 use crate::objects::task::RestartCondition;
 use crate::objects::{Cause, Check, Service, Task};
@@ -35,13 +36,18 @@ pub(super) fn config(service: &Service) -> UpdateConfig {
     config.clone().unwrap_or_default()
 }
 
-/// Whether a slot's old task exits before the new one starts.
+/// Whether two tasks of a slot may run at once. They cannot share a port of their host, an address,
+/// or data that has one writer.
+pub(super) fn may_overlap(service: &Service) -> bool {
+    config(service).order == UpdateOrder::StartFirst
+        && service.host_ports().is_empty()
+        && !service.spec.task.has_fixed_address()
+        && service.spec.one_writer().is_none()
+}
+
+/// Whether a slot's old task exits before the new one starts. A restart keeps the container.
 pub(super) fn stops_first(service: &Service) -> bool {
-    // Two tasks cannot share a container, a port of their host, or an address.
-    config(service).order == UpdateOrder::StopFirst
-        || service.restarted_from.is_some()
-        || !service.host_ports().is_empty()
-        || service.spec.task.has_fixed_address()
+    !may_overlap(service) || service.restarted_from.is_some()
 }
 
 /// How long a new task is monitored: at least for the update's delay, as Swarm does with the last.
@@ -61,11 +67,16 @@ pub(super) fn is_made_by(since: Timestamp, service: &Service, task: &Task) -> bo
         && is_up_to_date(service, task)
 }
 
-/// Whether a task has done its work when it exits with 0, as under Compose. A web server has not.
+/// Whether a task has done its work when it exits with 0, as under Compose. A server has not.
 pub(super) fn may_finish(service: &Service, task: &Task) -> bool {
     let policy = task.spec.restart.as_ref();
+    let mut answers = service
+        .trial
+        .iter()
+        .flat_map(|trial| trial.answers.values());
     service.spec.options().always_fails_over
         && !service.spec.is_routed()
+        && answers.all(Answer::is_refused)
         && policy.is_some_and(|policy| policy.condition != RestartCondition::Any)
 }
 

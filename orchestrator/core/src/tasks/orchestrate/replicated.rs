@@ -50,14 +50,16 @@ pub(super) fn scale(tx: &mut Tx<'_>, service: &Service, replicas: u64, slots: &m
     }
 }
 
-/// The slots of a stateless Compose service in which nothing serves, the highest first. They go
-/// before one that has a good task beside a broken one.
+/// The slots of a Compose service in which nothing serves, or only a version that has failed, the
+/// highest first. They go before one that has a good task, unless they have data of their own.
 fn broken_slots(service: &Service, slots: &Slots) -> Vec<SlotId> {
-    if !has_trials(service) || service.spec.task.is_stateful() {
+    let mut mounts = service.spec.task.container.mounts.iter();
+    if !has_trials(service) || mounts.any(|it| it.holds_state() && service.is_per_slot(it)) {
         return Vec::new();
     }
+    let has_failed = service.trial.is_some() && service.has_failed_update();
     let broken = slots.live().filter(|(_, slot)| {
-        !is_running(slot) && !slot.wanted().any(|task| service.is_stable(task))
+        (has_failed || !is_running(slot)) && !slot.wanted().any(|task| service.is_stable(task))
     });
     let mut broken = Vec::from_iter(broken.map(|(id, _)| id.clone()));
     broken.reverse();

@@ -5,11 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::monitoring::{config, may_finish, monitor, stops_first};
+use super::monitoring::{config, may_finish, may_overlap, monitor, stops_first};
 use super::predicates::{is_settled, is_up_to_date, takes_tasks};
 use super::slots::{Slot, Slots};
 use crate::base::alarm::Alarm;
 use crate::base::time::Timestamp;
+use crate::objects::answer::keep_best;
 use crate::objects::mount::Mount;
 use crate::objects::service::UpdateConfig;
 use crate::objects::token::stack_of;
@@ -18,7 +19,7 @@ use crate::store::{State, Tx};
 use crate::tasks::references;
 use crate::tasks::task_state::{DesiredState, TaskState};
 
-/// How long a new task may take to listen on its routed ports, or in a trial to get a node, unless
+/// How long a new task may take to answer on its ports, or in a trial to get a node, unless
 /// its service has a progress deadline. Some applications migrate their database first.
 pub(super) const DEFAULT_DEADLINE: Duration = Duration::from_mins(5);
 
@@ -36,6 +37,35 @@ pub(super) fn probation(service: &Service) -> Duration {
     } else {
         Duration::ZERO
     }
+}
+
+/// How long an update waits after a new task has started. A version on trial first proves itself in
+/// one batch, also if it stops first, because even a broken program runs for a moment.
+pub(super) fn pace(tx: &Tx<'_>, service: &Service, slots: &Slots) -> Duration {
+    let time = config(service)
+        .monitor
+        .unwrap_or(UpdateConfig::DEFAULT_MONITOR);
+    let is_proof = |task: &Arc<Task>| {
+        let has_lasted = |start: Timestamp| start.awaited(time, tx.now()).is_none();
+        is_up_to_date(service, task)
+            && task.is_serving()
+            && task.running_since.is_some_and(has_lasted)
+    };
+    let is_unproven = service.trial.is_some()
+        && service.restarted_from.is_none()
+        && !slots.0.values().flat_map(Slot::wanted).any(is_proof);
+    let watched = if is_unproven {
+        time
+    } else {
+        probation(service)
+    };
+    config(service).delay.max(watched)
+}
+
+/// Whether a failed update has left tasks of the stable version.
+pub(crate) fn has_survivors(state: &State, service: &Service) -> bool {
+    let mut tasks = state.tasks_of(Some(&service.id));
+    service.has_failed_update() && tasks.any(|task| task.is_wanted() && service.is_stable(task))
 }
 
 /// Whether a task serves the current spec, and is past its [`probation`].
@@ -100,10 +130,13 @@ fn is_usable(state: &State, outdated: &ServiceSpec) -> bool {
         && references::check_files(state, outdated).is_ok()
 }
 
-/// Whether a newer version may have written to the data of `old`.
+/// Whether a newer version may have changed the data of `old` beyond what that can read. Versions
+/// that may run side by side do not.
 pub(super) fn has_newer_data(state: &State, service: &Service, old: &Task) -> bool {
     if !old.spec.is_stateful() {
         return false;
+    } else if has_trials(service) && may_overlap(service) {
+        return has_newer_neighbor(state, service, old);
     }
     let is_shared = |mount: &Mount| mount.holds_state() && !service.is_per_slot(mount);
     let shares_data = old.spec.container.mounts.iter().any(is_shared);
@@ -143,13 +176,18 @@ fn may_have_run(task: &Task) -> bool {
     task.has_started() || (task.status.container.is_some() && task.desired != DesiredState::Ready)
 }
 
-/// Records the slots in which newer versions have run, and ends the trial of a spec that has served
-/// in all slots for the monitoring time.
+/// Records what the stable version answers, and the slots in which newer ones have run. Ends the
+/// trial of a spec that has served in all slots for the monitoring time.
 pub(super) fn follow(tx: &mut Tx<'_>, service: &Service, slots: &Slots, alarm: &mut Alarm) {
     let (Some(mut trial), Some(stable)) = (service.trial.clone(), service.stable_spec()) else {
         return;
     };
-    if stable.task.is_stateful() {
+    let tasks = slots.0.values().flat_map(Slot::wanted);
+    let surveyed = tasks.filter_map(|task| Some((task, task.status.answers.as_ref()?)));
+    for (_, answers) in surveyed.filter(|(task, _)| service.is_stable(task)) {
+        keep_best(&mut trial.answers, answers);
+    }
+    if stable.task.is_stateful() && !may_overlap(service) {
         let is_newer = |task: &Arc<Task>| {
             task.spec_version > trial.stable_version
                 && !service.is_stable(task)

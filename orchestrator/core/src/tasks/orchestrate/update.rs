@@ -4,6 +4,7 @@
 //! the leader changes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::monitoring::{
     config, decisive_failure, first_failure, is_abandoned, is_made_by, is_rollback, monitor,
@@ -12,7 +13,7 @@ use super::monitoring::{
 use super::predicates::{is_drained, is_settled, is_up_to_date, lost_node, takes_tasks};
 use super::sleep::version::delays_update;
 use super::slots::{Slot, Slots};
-use super::trial::probation;
+use super::trial::pace;
 use super::wish::{Request, Successor, Wish};
 use crate::base::alarm::Alarm;
 use crate::base::time::Timestamp;
@@ -99,9 +100,9 @@ pub(super) fn turns(
     let Some(since) = begin(tx, service) else {
         return Vec::new();
     };
-    let config = config(service);
+    let (config, pause) = (config(service), pace(tx, service, slots));
     let mut busy = concerned(tx, slots)
-        .filter(|(_, slot)| is_busy(tx, since, service, slot, alarm))
+        .filter(|(_, slot)| is_busy(tx, since, service, slot, pause, alarm))
         .count();
     let mut free = match config.parallelism {
         0 => dirty.len(),
@@ -203,13 +204,14 @@ fn is_homeless(state: &State, slot: &Slot) -> bool {
 }
 
 /// Whether a slot's new task does not run yet, also if an earlier update to the same spec made it,
-/// or has run for less than the update's delay or its probation. A failure that the update
-/// tolerates holds it up only for that delay.
+/// or has run for less than the `pause`. A failure that the update
+/// tolerates holds it up only for its delay.
 fn is_busy(
     tx: &Tx<'_>,
     since: Timestamp,
     service: &Service,
     slot: &Slot,
+    pause: Duration,
     alarm: &mut Alarm,
 ) -> bool {
     if let Some(failed) = first_failure(service, slot) {
@@ -223,7 +225,6 @@ fn is_busy(
         return false;
     };
     let is_own = is_made_by(since, service, task);
-    let pause = config(service).delay.max(probation(service));
     match task.running_since.filter(|_| is_up(task)) {
         None => is_own || !is_homeless(tx, slot),
         Some(start) => match start.awaited(pause, tx.now()) {

@@ -11,6 +11,7 @@ use super::view::health_check_time;
 use crate::base::alarm::Alarm;
 use crate::base::ids::TaskId;
 use crate::networking::allocate;
+use crate::objects::answer::Answer;
 use crate::objects::options::update::PROGRESS_DEADLINE;
 use crate::objects::service::{FailureAction, UpdateState, UpdateStatus};
 use crate::objects::{Cause, Service, Task};
@@ -123,11 +124,18 @@ pub(super) fn missed_deadline(
 }
 
 fn describe_closed_port(task: &Task, allowed: Duration) -> Option<String> {
+    let advice = match task.port_answer() {
+        Answer::Refused => "the program must listen on that port at 0.0.0.0",
+        Answer::Accepted | Answer::NotHttp | Answer::ServerError | Answer::Response => {
+            "a health check replaces this test"
+        }
+    };
     Some(format!(
-        "because port {} of task {} has accepted no connection within {} s; the program must \
-         listen on that port at 0.0.0.0, and the label {PROGRESS_DEADLINE} gives it more time",
+        "because port {} of task {} has {} within {} s; {advice}, and the label \
+         {PROGRESS_DEADLINE} gives it more time",
         task.closed_port()?,
         task.id,
+        task.port_answer().shortfall(),
         allowed.as_secs()
     ))
 }

@@ -10,11 +10,15 @@ use orch_project::readiness::{
 use super::predicates::{is_up_to_date, node_of};
 use super::trial::{DEFAULT_DEADLINE, has_trials, probation};
 use crate::base::ids::TaskId;
+use crate::base::time::Timestamp;
 use crate::objects::service::{ServiceMode, UpdateState, UpdateStatus};
 use crate::objects::task::TaskOwner;
-use crate::objects::{JobRun, Service, ServiceSpec, SleepPhase, StackPlan, Task};
+use crate::objects::{Cause, JobRun, Service, ServiceSpec, SleepPhase, StackPlan, Task};
 use crate::store::State;
 use crate::tasks::task_state::DesiredState;
+
+/// How long the successor of a crashed task must run before a command counts on it.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// A service with all its tasks.
 pub fn service_view(state: &State, service: &Service) -> ServiceView {
@@ -39,6 +43,7 @@ pub fn service_view(state: &State, service: &Service) -> ServiceView {
         is_routed: spec.is_routed(),
         has_probation: has_trials(service),
         first_start: None,
+        is_recovering: false,
         sleep: sleep(state, service),
         start_time: start_time(spec),
         tasks: tasks
@@ -49,12 +54,18 @@ pub fn service_view(state: &State, service: &Service) -> ServiceView {
 }
 
 /// What a running step waits for; `None` if its service is gone. Stopping tasks outlive theirs.
-pub fn step_view(state: &State, stored: &StackPlan, index: usize) -> Option<ServiceView> {
+pub fn step_view(
+    state: &State,
+    stored: &StackPlan,
+    index: usize,
+    now: Timestamp,
+) -> Option<ServiceView> {
     let step = &stored.plan.steps[index];
     if !step.stops_tasks() {
         let service = state.stack_service(&stored.stack, &step.name)?;
         return Some(ServiceView {
             first_start: first_start(state, service, stored),
+            is_recovering: is_recovering(state, service, stored, now),
             ..service_view(state, service)
         });
     }
@@ -65,6 +76,23 @@ pub fn step_view(state: &State, stored: &StackPlan, index: usize) -> Option<Serv
         tasks: tasks.map(|task| task_view(state, task)).collect(),
         ..ServiceView::default()
     })
+}
+
+fn is_recovering(state: &State, service: &Service, stored: &StackPlan, now: Timestamp) -> bool {
+    let is_young = |start: Timestamp| start.awaited(RECOVERY_TIME, now).is_some();
+    let follows_crash = |task: &Task| {
+        let replaced = task.replaces.as_ref().and_then(|it| it.task.as_ref());
+        replaced.and_then(|id| state.task(id)).is_some_and(|old| {
+            old.status.cause == Some(Cause::Exited)
+                && old.spec_version == task.spec_version
+                && old.status.since > stored.meta.created_at
+        })
+    };
+    let mut tasks = state.tasks_of(Some(&service.id));
+    !service.runs_once()
+        && tasks.any(|it| {
+            it.is_serving() && it.running_since.is_some_and(is_young) && follows_crash(it)
+        })
 }
 
 /// The limits for a routed service that has had no update, and has not served before the plan.

@@ -44,6 +44,11 @@ impl<'a> Checkpoint<'a> {
             None => volumes.contains(&snapshot.volume),
         });
         own.sort_by_key(|snapshot| (snapshot.writer(), snapshot.time, &snapshot.backup));
+        // Only its snapshots tell which volumes a removed project had.
+        let expected = match volumes.len() {
+            0 => BTreeSet::from_iter(own.iter().map(|it| &it.volume)).len(),
+            count => count,
+        };
         let (mut recorded, mut grouped) = (BTreeMap::new(), Vec::<Self>::new());
         for upload in own.chunk_by(|a, b| a.backup.is_some() && a.backup == b.backup) {
             let first = upload[0];
@@ -61,7 +66,7 @@ impl<'a> Checkpoint<'a> {
                 grouped.push(Self {
                     id: &first.id,
                     name: None,
-                    expected: volumes.len().max(1),
+                    expected,
                     snapshots: upload.to_vec(),
                 });
             }

@@ -383,3 +383,31 @@ fn note_offers_a_writers_last_snapshot_whatever_its_clock_says() {
         .stamped(&[OWN, OTHER], 20, Purpose::Scheduled);
     assert_eq!(repository.choose(None, None).unwrap(), "db010 db020");
 }
+
+#[test]
+fn backup_of_one_of_two_volumes_is_incomplete_also_after_its_project_was_removed() {
+    let mut repository = Repository::default();
+    for (volume, time) in [("db", 1), ("uploads", 2)] {
+        let project = ProjectStamp {
+            stack: "shop".to_owned(),
+            deployment: None,
+            set: None,
+        };
+        let upload = Upload {
+            stamp: Some(Stamp {
+                writer: writer(&[OWN]),
+                sequence: time,
+                purpose: Purpose::Scheduled,
+                project: Some(project.into()),
+            }),
+            ..Repository::upload(time)
+        };
+        repository = repository
+            .add(volume, OWN, time, upload.tags(volume, None))
+            .add("receipt", OWN, time, upload.receipt_tags(&BTreeMap::new()));
+    }
+    let catalog = Catalog::new(&repository.0, Vec::new());
+    let all = Checkpoint::all([&catalog], "shop", &[].into());
+    let counts = all.iter().map(|it| (it.volumes().len(), it.is_complete()));
+    assert_eq!(Vec::from_iter(counts), [(1, false); 2]);
+}

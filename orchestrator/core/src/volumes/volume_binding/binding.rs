@@ -251,13 +251,29 @@ fn may_have_backup(state: &State, volume: &Volume) -> bool {
         || services.any(|service| service.spec.options().volumes.has_backups())
 }
 
+/// Which ways out a text names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ways {
+    All,
+    /// For whoever is alarmed, and has not looked at the volume yet.
+    KeepingData,
+}
+
 /// Why tasks cannot use a volume, and the ways out.
 pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
+    describe_unavailability(state, volume, Ways::All)
+}
+
+/// The same with only some of the ways.
+pub(crate) fn describe_unavailability(
+    state: &State,
+    volume: &Volume,
+    which: Ways,
+) -> Option<String> {
     if let Some(reason) = awaited_reports(state, volume) {
         return Some(reason);
     }
     let name = &volume.name;
-    let adopt = || how_to_adopt(state, name);
     if let Some(order) = volume.unfilled_clone() {
         let (source, error) = (&order.source, order.error.as_ref()?);
         return Some(format!(
@@ -265,7 +281,7 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         ));
     }
     let Some(current) = &volume.current else {
-        return without_current_copy(state, volume);
+        return without_current_copy(state, volume, which);
     };
     let host = &current.place.hostname;
     if let Some(reason) = unattended_owner(state, volume) {
@@ -292,6 +308,23 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
         }
         (Some(_), fault) => (format!("{} on {host}", fault.as_ref()?), None),
     };
+    let ways = repair.into_iter().chain(other_data(state, volume));
+    let ways = Vec::from_iter(ways.chain([last_resort(name, which)])).join(", or ");
+    Some(
+        match volume.revocation().map(|revocation| &revocation.status) {
+            Some(status) if volume.operation.is_some() => format!("{fault}, and {status}"),
+            Some(status) => format!("{fault}, and {status}. You can {ways}"),
+            None => format!("{fault}: {ways}"),
+        },
+    )
+}
+
+/// The ways to data in place of a volume's current copy.
+fn other_data(state: &State, volume: &Volume) -> Vec<String> {
+    let Some(current) = &volume.current else {
+        return Vec::new();
+    };
+    let (name, host) = (&volume.name, &current.place.hostname);
     let node = state.node(&current.place.node);
     // The record of a restored cluster may lack backups, and other volumes.
     let restore = if volume.backups.last.is_none() || volume.is_unverified {
@@ -306,32 +339,20 @@ pub fn unavailability(state: &State, volume: &Volume) -> Option<String> {
     let has_other = !volume.old_copies.is_empty()
         || state.nodes().any(is_elsewhere)
         || owner.is_some_and(|node| node.disk_volume(name).is_some());
-    let ways = [
-        repair,
-        may_have_backup(state, volume).then_some(restore),
-        has_other.then(adopt),
-        Some(how_to_forget(name)),
-    ];
-    let ways: Vec<String> = ways.into_iter().flatten().collect();
-    let ways = ways.join(", or ");
-    Some(
-        match volume.revocation().map(|revocation| &revocation.status) {
-            Some(status) if volume.operation.is_some() => format!("{fault}, and {status}"),
-            Some(status) => format!("{fault}, and {status}. You can {ways}"),
-            None => format!("{fault}: {ways}"),
-        },
-    )
+    let restore = may_have_backup(state, volume).then_some(restore);
+    let adopt = has_other.then(|| how_to_adopt(state, name));
+    restore.into_iter().chain(adopt).collect()
 }
 
-/// The same for a volume that has no copy yet. Usually its first task may create one.
-fn without_current_copy(state: &State, volume: &Volume) -> Option<String> {
+/// Why tasks cannot use a volume that has no copy yet. Usually its first task may create one.
+fn without_current_copy(state: &State, volume: &Volume, which: Ways) -> Option<String> {
     let adopt = || how_to_adopt(state, &volume.name);
     let mut failed = volume.outcome.iter().filter(|outcome| !outcome.is_success);
     let failed = failed.find(|outcome| outcome.kind == OperationKind::Restore);
     match (failed, volume.candidates.join(", ").as_str()) {
         (Some(_), _) => Some(format!(
             "its restore has failed: repeat it, or {}",
-            how_to_forget(&volume.name)
+            last_resort(&volume.name, which)
         )),
         (None, "") => None,
         (None, nodes) if may_have_backup(state, volume) => {
@@ -341,8 +362,11 @@ fn without_current_copy(state: &State, volume: &Volume) -> Option<String> {
     }
 }
 
-fn how_to_forget(name: &str) -> String {
-    format!("start without the data with \"orchctl volume forget {name}\"")
+fn last_resort(name: &str, which: Ways) -> String {
+    match which {
+        Ways::All => format!("start without the data with \"orchctl volume forget {name}\""),
+        Ways::KeepingData => format!("see \"orchctl volume inspect {name}\""),
+    }
 }
 
 /// Whether a restore would replace a copy whose tasks may still acknowledge writes.

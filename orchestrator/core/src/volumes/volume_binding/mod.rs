@@ -21,6 +21,7 @@ mod turns;
 
 pub(crate) use binding::awaits_lease;
 pub use binding::{Binding, describe_operation, unavailability};
+pub(crate) use binding::{Ways, describe_unavailability};
 pub use claims::{claims, describe_switch, switches};
 pub(crate) use claims::{
     drop_claims, follow_owner, follow_removal, follow_report, has_no_data, record_start, replica,

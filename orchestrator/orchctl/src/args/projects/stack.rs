@@ -53,12 +53,25 @@ pub struct HistoryFlags {
 /// `stack rollback` and `compose rollback`
 #[derive(Debug, Args)]
 pub struct RollbackTarget {
-    /// Its number in the history [default: the last one that succeeded before the newest]
-    #[arg(value_name = "DEPLOYMENT")]
-    pub number: Option<u64>,
+    /// Its number in the history [default: the last one that succeeded before the newest], and the
+    /// services to take back [default: all]
+    #[arg(value_name = "DEPLOYMENT|SERVICE")]
+    pub words: Vec<String>,
+    /// What to do if variables from env_file, .env or the shell had other values then
+    #[arg(long, value_name = "CHOICE")]
+    pub variables: Option<RollbackVariables>,
     /// Exit immediately instead of waiting until the services are ready
     #[arg(short, long)]
     pub detach: bool,
+}
+
+/// The value of `rollback --variables`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum RollbackVariables {
+    /// Keep today's values
+    Keep,
+    /// Restore the earlier ones
+    Restore,
 }
 
 /// `stack prune`

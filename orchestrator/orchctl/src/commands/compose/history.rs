@@ -7,17 +7,14 @@ use jiff::Timestamp;
 use orch_api_types::orch::{Deployment, Problem, RollbackAccepted, RollbackRequest};
 use orch_project::hint;
 use orch_project::history::{Change, Outcome};
+use orch_project::variables::VariableChoice;
 
 use super::stored::StoredProject;
 use super::{plans, tool};
-use crate::args::{HistoryFlags, ProjectFlags, RollbackTarget};
+use crate::args::{HistoryFlags, ProjectFlags, RollbackTarget, RollbackVariables};
 use crate::client::{Client, segment};
 use crate::commands::warn;
 use crate::{output, view};
-
-const WHAT_STAYS: &str = "This restores images, files and container settings. It keeps today's \
-    replicas, routes, middlewares, policies, backup settings and secret values, removes no \
-    service, runs no job and changes no data.";
 
 pub async fn list(client: &Client, project: &str, flags: &HistoryFlags) -> Result<()> {
     let (deployments, now) = (read(client, project).await?, Timestamp::now());
@@ -32,8 +29,19 @@ pub async fn list(client: &Client, project: &str, flags: &HistoryFlags) -> Resul
 pub async fn rollback(client: &Client, project: &str, target: &RollbackTarget) -> Result<()> {
     let path = format!("/stacks/{}", segment(project));
     let call = client.post_orch(&format!("{path}/rollback"));
+    let number = target.words.first().and_then(|word| word.parse().ok());
     let request = RollbackRequest {
-        number: target.number,
+        number,
+        services: target
+            .words
+            .iter()
+            .skip(number.iter().len())
+            .cloned()
+            .collect(),
+        variables: target.variables.map(|choice| match choice {
+            RollbackVariables::Keep => VariableChoice::Keep,
+            RollbackVariables::Restore => VariableChoice::Restore,
+        }),
     };
     let accepted: RollbackAccepted = call.body(&request)?.json().await?;
     let number = accepted.origin.rollback_to.unwrap_or_default();
@@ -45,7 +53,18 @@ pub async fn rollback(client: &Client, project: &str, target: &RollbackTarget) -
         "Rolling {project} back to deployment {number}{}",
         commit.unwrap_or_default()
     ))?;
-    output::diagnostic(WHAT_STAYS);
+    for (name, changes) in accepted.changes.iter().filter(|(_, it)| !it.is_empty()) {
+        let words = Vec::from_iter(changes.iter().map(|change| change.word()));
+        output::line(&format!("  {name}: {}", words.join(", ")))?;
+    }
+    if let Some(choice) = request.variables.filter(|_| !accepted.variables.is_empty()) {
+        let verb = match choice {
+            VariableChoice::Keep => "Keeping today's",
+            VariableChoice::Restore => "Restoring the earlier",
+        };
+        let names = Vec::from_iter(accepted.variables).join(", ");
+        output::line(&format!("{verb} values of {names}"))?;
+    }
     warn(&accepted.notices);
     if accepted.services.is_empty() {
         output::line("No service has to change")?;

@@ -1,6 +1,7 @@
 //! Runs Docker Compose, which loads and builds the project.
 
 mod on_engine;
+pub mod sources;
 mod variables;
 mod vetting;
 

@@ -26,7 +26,7 @@ fn route_becomes_a_service_label_and_leaves_the_tasks_alone() {
 }
 
 #[test]
-fn routed_service_starts_first_unless_two_tasks_could_conflict() {
+fn service_with_visitors_asks_to_start_first_unless_two_tasks_could_conflict() {
     let starts_first = |keys: &Value| {
         web(keys)
             .update_config
@@ -36,13 +36,19 @@ fn routed_service_starts_first_unless_two_tasks_could_conflict() {
         let mount = json!({"type": kind, "source": source, "target": "/x", "read_only": read_only});
         json!({"volumes": [mount]})
     };
-    assert!(!starts_first(&json!({})));
+    let port = |target: u16| json!({"ports": [{"target": target, "published": "81"}]});
+    assert!(!starts_first(&json!({})) && starts_first(&port(80)) && !starts_first(&port(5432)));
+    assert!(starts_first(
+        &json!({"labels": {"orch.update.two-writers": "true"}})
+    ));
     for (mut keys, expected) in [
         (json!({}), true),
         (mount("bind", "./site", true), true),
-        (mount("bind", "./site", false), false),
-        (mount("bind", "/srv", false), false),
-        (mount("volume", "a", true), false),
+        (mount("volume", "a", true), true),
+        // The leader counts the writers.
+        (mount("volume", "a", false), true),
+        (json!({"image": "elasticsearch:8"}), false),
+        (json!({"network_mode": "host"}), false),
         (
             json!({"ports": [{"target": 80, "published": "81", "mode": "host"}]}),
             false,

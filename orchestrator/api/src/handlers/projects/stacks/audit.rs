@@ -21,11 +21,17 @@ pub(super) async fn submit(
     let state = manager.state();
     // If it fails here, the leader refuses it or has a newer state.
     let tried = submission.dry_run(&state, now());
+    let rollback = submission.origin.rollback_to.map(|_| Change {
+        action: Some("stack.rollback"),
+        objects: vec![submission.stack.clone()],
+        ..Change::default()
+    });
     let command = Command::Stack(StackCommand::Submit(Box::new(submission)));
     let id = caller.run(manager, command).await?.unwrap_or_default();
     let mut warnings = Vec::new();
     if let Ok(tried) = tried {
-        let (parts, mut change) = (parts(&state, &tried), caller.change());
+        let parts = Vec::from_iter(rollback.into_iter().chain(parts(&state, &tried)));
+        let mut change = caller.change();
         (change.is_without_effect, change.parts) = (parts.is_empty(), parts);
         warnings = tried.warnings();
     }

@@ -1,15 +1,10 @@
 //! The past deployments of a project, and rollbacks to them.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::extract::State;
 use orch_api_types::orch::{Deployment, RollbackAccepted, RollbackRequest};
 use orch_core::control::stack::{PreparedRollback, Rollback};
-use orch_core::monitoring::problems::Clients;
 use orch_core::store::State as Store;
-use orch_project::request::{Operation, Request, Verb};
-use orchd_cluster::manager::now;
 use orchd_cluster::rpc::control::Control;
 
 use super::audit;
@@ -48,23 +43,6 @@ pub fn deployments(state: &Store, stack: &str) -> Vec<Deployment> {
     entries.collect()
 }
 
-/// For an `up`: the services that fail their clients now, each with its problem.
-pub(super) async fn outages(
-    manager: &Control,
-    stack: &str,
-    request: &Request,
-) -> BTreeMap<String, String> {
-    if !matches!(&request.operation, Operation::Deploy(deployment) if deployment.verb == Verb::Up) {
-        return BTreeMap::new();
-    }
-    let usage = manager.usage().await;
-    let clients = Clients::new(usage.state(), usage.reports(), now());
-    let services = usage.state().stack_services(stack);
-    services
-        .filter_map(|service| Some((service.spec.name.clone(), clients.failure(service)?)))
-        .collect()
-}
-
 pub(super) async fn rollback(
     State(api): State<Api>,
     caller: Caller,
@@ -74,31 +52,41 @@ pub(super) async fn rollback(
     let invalid = |error| ApiError::bad_request(format!("invalid rollback: {error}"));
     let posted: RollbackRequest = serde_json::from_value(body).map_err(invalid)?;
     Ok(Json(
-        roll_back(&api.manager()?, &caller, stack, posted.number).await?,
+        roll_back(&api.manager()?, &caller, stack, posted).await?,
     ))
 }
 
-/// Begins a rollback with the caller's rights.
+/// A rollback with the caller's rights.
+pub fn rollback_of(caller: &Caller, stack: String, request: RollbackRequest) -> Rollback {
+    Rollback {
+        stack,
+        number: request.number,
+        services: request.services,
+        variables: request.variables,
+        actor: caller.actor().clone(),
+        user: caller.identity().name.clone(),
+    }
+}
+
+/// Begins it.
 pub async fn roll_back(
     manager: &Control,
     caller: &Caller,
     stack: String,
-    number: Option<u64>,
+    request: RollbackRequest,
 ) -> Result<RollbackAccepted, ApiError> {
-    let request = Rollback {
-        stack,
-        number,
-        actor: caller.actor().clone(),
-        user: caller.identity().name.clone(),
-    };
     let PreparedRollback {
         submission,
         notices,
-    } = request.prepare(&manager.state())?;
+        changes,
+        variables,
+    } = rollback_of(caller, stack, request).prepare(&manager.state())?;
     files::check_rollback(manager, &submission).await?;
     Ok(RollbackAccepted {
         origin: submission.origin.clone(),
         services: submission.services.keys().cloned().collect(),
+        changes,
+        variables,
         notices,
         id: audit::submit(manager, caller, submission).await?.id,
     })

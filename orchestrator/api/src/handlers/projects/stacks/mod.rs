@@ -22,6 +22,7 @@ use orch_project::images::NextImages;
 use orch_project::plan::StepState;
 use orch_project::readiness::{Readiness, judge};
 use orch_project::teardown::Shared;
+use orchd_cluster::manager::now;
 use reading::{PlanBody, Purpose};
 
 use crate::access::caller::Caller;
@@ -94,7 +95,7 @@ async fn note_images(
     Ok(())
 }
 
-/// Responds with 409 if the request is stale.
+/// Responds with 409 if the request is stale, or must wait for a job.
 async fn submit(
     State(api): State<Api>,
     caller: Caller,
@@ -107,9 +108,7 @@ async fn submit(
         return Err(ControlError::OutOfSequence.into());
     }
     let read = reading::read(&api, &caller, stack, posted, Purpose::Submit).await?;
-    let mut submission = read.submission;
-    submission.outages = history::outages(&manager, &submission.stack, &submission.request).await;
-    let mut accepted = audit::submit(&manager, &caller, submission).await?;
+    let mut accepted = audit::submit(&manager, &caller, read.submission).await?;
     accepted.warnings.extend(read.warnings);
     Ok(Json(accepted))
 }
@@ -122,7 +121,7 @@ async fn progress(State(api): State<Api>, path: PlanPath) -> Result<Json<PlanSta
     for (index, step) in stored.plan.steps.iter().enumerate() {
         if step.state == StepState::Running
             && let Some(goal) = stored.plan.goal(index)
-            && let Some(view) = step_view(&state, &stored, index)
+            && let Some(view) = step_view(&state, &stored, index, now())
             && let Readiness::Waiting(wait) = judge(&view, &stored.plan.baseline(index), goal)
         {
             waits.insert(index, wait.message);

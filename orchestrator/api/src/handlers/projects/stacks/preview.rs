@@ -49,5 +49,6 @@ pub(super) async fn preview(
         internal_networks: tried.internal_networks,
         warnings,
         refusals,
+        awaited_jobs: tried.awaited_jobs,
     }))
 }

@@ -125,11 +125,10 @@ pub(super) async fn read(
             request: posted.request,
             services,
             actor: caller.actor().clone(),
-            outages: BTreeMap::new(),
             origin: Origin {
                 user: caller.identity().name.clone(),
                 commit: posted.commit.map(parse_commit).transpose()?,
-                rollback_to: None,
+                ..Origin::default()
             },
         },
     })

@@ -193,6 +193,7 @@ impl ProjectRestore {
                 user: self.user.clone(),
                 commit: entry.origin.commit.clone(),
                 rollback_to: Some(number),
+                ..Origin::default()
             },
             specs: entry.specs.clone().unwrap_or_default(),
         })

@@ -282,9 +282,9 @@ fn present_deployment(state: &State, stack: &str) -> ReplacedDeployment {
     let lasting = services.filter(|service| !service.runs_once() || service.runs.is_some());
     ReplacedDeployment {
         origin: Origin {
-            user: String::new(),
             commit: entry.and_then(|entry| entry.origin.commit.clone()),
             rollback_to: entry.map(|entry| entry.key.number),
+            ..Origin::default()
         },
         specs: lasting
             .map(|service| (service.spec.name.clone(), service.spec.clone()))

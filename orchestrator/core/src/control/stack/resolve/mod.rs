@@ -1,8 +1,9 @@
-//! Holds a request against the project's record: refuses what would lose data or a protection,
-//! completes the specs, and stores what must outlive a failed deployment.
+//! Holds a request against the project's record: refuses what would lose data, a protection or a
+//! variable, completes the specs, and stores what must outlive a failed deployment.
 
 mod data;
 mod protections;
+mod variables;
 
 use orch_project::record::Record;
 use orch_project::request::{Deployment, Operation, Request, Verb};
@@ -44,6 +45,7 @@ pub(super) fn apply(
     let mut refusals = data::refusals(tx, &stack, deployment, input);
     let kept = protections::keep(tx, &mut stack, deployment, input);
     refusals.extend(kept.refusals);
+    refusals.extend(variables::follow(tx, &mut stack, deployment, input));
     if !refusals.is_empty() {
         return Err(ControlError::FailedPrecondition(refusals.join("\n")));
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use orch_project::plan::{Effect, Grace, Reached};
-use orch_project::readiness::{Goal, Readiness, TaskView};
+use orch_project::plan::{Action, Effect, Grace, Reached, StepState};
+use orch_project::readiness::{Baseline, Goal, Readiness, TaskView, judge};
 use orch_project::watch::Watch;
 
 use super::{Begun, Executor, running_spec, update};
@@ -11,7 +11,7 @@ use crate::base::planted::{self, Fault};
 use crate::control::services::stopped;
 use crate::control::{Command, ControlError, update_service};
 use crate::objects::{Service, ServiceSpec, StackPlan, Task};
-use crate::store::{State, Tx};
+use crate::store::Tx;
 use crate::tasks::orchestrate::{self, service_view, step_view};
 use crate::tasks::task_state::DesiredState;
 
@@ -112,7 +112,7 @@ pub(super) fn keep_containers(tx: &mut Tx<'_>, name: &str, restarted_from: Optio
 /// The effect of a wait that is over as it begins, because its service needs no reconciliation. So
 /// a chain of such services takes one transaction.
 pub(super) fn reached(
-    state: &State,
+    tx: &Tx<'_>,
     service: &Service,
     stored: &StackPlan,
     index: usize,
@@ -124,7 +124,7 @@ pub(super) fn reached(
     if !is_settled || service.is_updating() {
         return None;
     }
-    let view = step_view(state, stored, index)?;
+    let view = step_view(tx, stored, index, tx.now())?;
     match Watch::default().check(view, &plan.baseline(index), goal, Duration::ZERO) {
         Readiness::Ready(summary) => Some(Effect::Reached(Reached {
             summary,
@@ -132,4 +132,48 @@ pub(super) fn reached(
         })),
         Readiness::Waiting(_) | Readiness::Failed(_) => None,
     }
+}
+
+/// Before `up --wait` ends, it waits again for each changed service that is no longer ready. A
+/// worker may have crashed while other services were starting.
+pub(super) fn look_again(tx: &Tx<'_>, stored: &mut StackPlan) {
+    let plan = &stored.plan;
+    if !plan.is_deployment()
+        || !plan.has_ended()
+        || plan.has_failed()
+        || plan.interruption.is_some()
+    {
+        return;
+    }
+    for index in 0..plan.steps.len() {
+        if let Some(baseline) = second_baseline(tx, stored, index) {
+            let step = &mut stored.plan.steps[index];
+            (step.state, step.effect, step.baseline) = (StepState::Running, None, Some(baseline));
+        }
+    }
+}
+
+/// The baseline for another wait, if a step needs one. A replica that is restarted gets one more
+/// attempt, because it may only have missed a database that is up by now.
+fn second_baseline(tx: &Tx<'_>, stored: &StackPlan, index: usize) -> Option<Baseline> {
+    let (plan, step) = (&stored.plan, &stored.plan.steps[index]);
+    if step.action != Action::Await(Goal::Ready) || step.state != StepState::Done {
+        return None;
+    }
+    let change = plan.steps[*step.needs.first()?].effect.as_ref()?;
+    if !matches!(
+        change,
+        Effect::Created | Effect::Restarted | Effect::Started
+    ) {
+        return None;
+    }
+    let (view, mut baseline) = (
+        step_view(tx, stored, index, tx.now())?,
+        plan.baseline(index),
+    );
+    if view.sleep.is_some() || matches!(judge(&view, &baseline, Goal::Ready), Readiness::Ready(_)) {
+        return None;
+    }
+    baseline.ended.extend(view.restarted_tasks());
+    Some(baseline)
 }

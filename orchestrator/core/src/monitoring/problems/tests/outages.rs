@@ -230,11 +230,13 @@ fn rollback_of_a_stack_is_listed_for_ten_minutes_even_after_another_deployment()
                 ..Origin::default()
             },
             changes: BTreeMap::new(),
+            skipped: [].into(),
             plan: None,
             awaited: None,
             outcome: Outcome::Succeeded,
             error: None,
             specs: None,
+            external_variables: BTreeMap::new(),
             checkpoints: [].into(),
             is_retired: false,
         };

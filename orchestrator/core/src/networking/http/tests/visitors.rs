@@ -102,7 +102,7 @@ fn only_a_lasting_high_share_of_errors_is_a_problem() {
         )
     };
     assert_eq!(failing(1, broken), [370, 380, 390, 400, 410]);
-    assert_eq!(failing(1, |_| counts(100, 100))[0], 80);
+    assert_eq!(failing(1, |_| counts(100, 100))[0], 70);
     let rare = |second| counts(u64::from(second % 60 == 0), u64::from(second % 60 == 0));
     assert_eq!(failing(1, rare)[0], 300);
 

@@ -187,6 +187,7 @@ fn copy_answers_others_on_a_shared_network_only_to_names_with_its_project() {
 
     let mut stack = control::stack::current_stack(&scene.bench.state, "pr");
     stack.record.branch = Some(Branch {
+        checkpoint: None,
         source: "shop".parse().unwrap(),
         earlier_sources: [].into(),
         egress: Egress::Open,

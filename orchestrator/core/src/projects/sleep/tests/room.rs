@@ -299,7 +299,6 @@ fn branch_that_can_never_fit_evicts_nobody_and_takes_the_fix_for_its_leak() {
         services: [("b_web".to_owned(), planned)].into(),
         resources: control::stack::Resources::default(),
         actor: control::Actor::with_role(Role::Admin),
-        outages: BTreeMap::new(),
         origin: orch_project::history::Origin::default(),
     }))));
     scene.wait(5);

@@ -53,6 +53,7 @@ fn copy_of_a_copy_takes_no_name_of_the_original() {
     world.bench.create(with_labels(live, &routes));
     let mut staging = current_stack(&world.bench.state, "staging");
     staging.record.branch = Some(Branch {
+        checkpoint: None,
         source: "live".parse().unwrap(),
         earlier_sources: Names::new(),
         egress: Egress::Open,

@@ -12,7 +12,7 @@ use crate::objects::task::{RestartCondition, RestartPolicy};
 use crate::objects::{Content, FileMount, FileSpec, Labels, ServiceSpec};
 use crate::tasks::task_state::TaskState;
 
-fn web(world: &World, image: &str) -> ServiceSpec {
+pub(super) fn web(world: &World, image: &str) -> ServiceSpec {
     let mut spec = world.spec("web", 1);
     spec.task.container.image = image.to_owned();
     spec
@@ -25,30 +25,45 @@ pub(super) fn pass_monitoring(world: &mut World) {
     }
 }
 
-fn deploy(world: &mut World, specs: impl Fn(&World) -> Vec<ServiceSpec>) {
+pub(super) fn deploy(world: &mut World, specs: impl Fn(&World) -> Vec<ServiceSpec>) {
     finish(world, |world| {
         world.deployment(Deployment::default(), specs(world), Graph::default())
     });
     pass_monitoring(world);
 }
 
-pub(super) fn roll_back(
-    world: &mut World,
-    number: Option<u64>,
-) -> Result<Vec<String>, ControlError> {
-    let request = Rollback {
+pub(super) fn rollback(world: &World) -> Rollback {
+    Rollback {
         stack: SHOP.to_owned(),
-        number,
+        number: None,
+        services: Names::new(),
+        variables: None,
         actor: world.actor.clone(),
         user: "ci".to_owned(),
-    };
+    }
+}
+
+pub(super) fn carry_out(world: &mut World, request: Rollback) -> Result<Vec<String>, ControlError> {
     let prepared = request.prepare(&world.bench.state)?;
     world.submit(prepared.submission)?;
     pass_monitoring(world);
     Ok(prepared.notices)
 }
 
-fn deployed(world: &World) -> &ServiceSpec {
+pub(super) fn roll_back(
+    world: &mut World,
+    number: Option<u64>,
+) -> Result<Vec<String>, ControlError> {
+    carry_out(
+        world,
+        Rollback {
+            number,
+            ..rollback(world)
+        },
+    )
+}
+
+pub(super) fn deployed(world: &World) -> &ServiceSpec {
     &world.service("web").unwrap().spec
 }
 
@@ -359,47 +374,25 @@ fn rollback_restores_a_worker_that_now_exits_with_zero_but_reruns_no_slow_one_sh
 }
 
 #[test]
-fn versions_that_fail_their_clients_or_were_undone_are_no_way_back() {
+fn later_trouble_fails_no_deployment_and_undone_versions_are_no_way_back() {
     let mut world = World::new();
-    for version in 1..=5 {
-        let specs = vec![web(&world, &format!("web:{version}"))];
-        let mut submission = world.deployment(Deployment::default(), specs, Graph::default());
-        if version > 2 {
-            submission
-                .outages
-                .insert(name("web"), "it responds with errors".to_owned());
-        }
-        world.submit(submission).unwrap();
+    for image in ["web:1", "web:2", "web:3"] {
+        deploy(&mut world, |world| vec![web(world, image)]);
+        let task = world.bench.serving(&world.service("web").unwrap().id);
+        world.bench.report(&task, TaskState::Failed);
         pass_monitoring(&mut world);
     }
-    for (number, image) in [(None, "web:1"), (None, "web:1"), (Some(5), "web:5")] {
+    assert!(
+        world
+            .bench
+            .state
+            .history(SHOP)
+            .all(|it| it.outcome == Outcome::Succeeded)
+    );
+    for (number, image) in [(None, "web:2"), (None, "web:1")] {
         roll_back(&mut world, number).unwrap();
         assert_eq!(deployed(&world).task.container.image, image);
     }
-}
-
-#[test]
-fn deployments_of_a_worker_during_an_outage_keep_the_way_back() {
-    let mut world = World::new();
-    for image in ["web:good", "web:hangs"] {
-        deploy(&mut world, |world| vec![web(world, image)]);
-    }
-    for version in 1..=5 {
-        let mut worker = world.spec("worker", 1);
-        worker.task.container.image = format!("worker:{version}");
-        let mut submission =
-            world.deployment(Deployment::default(), vec![worker], Graph::default());
-        // The problem shows only after a while.
-        if version > 1 {
-            submission
-                .outages
-                .insert(name("web"), "it hangs".to_owned());
-        }
-        world.submit(submission).unwrap();
-        pass_monitoring(&mut world);
-    }
-    roll_back(&mut world, None).unwrap();
-    assert_eq!(deployed(&world).task.container.image, "web:good");
 }
 
 #[test]

@@ -26,6 +26,8 @@ mod sequences;
 mod settings;
 mod stopped;
 mod teardown;
+mod turns;
+mod variables;
 mod world;
 
 use orch_project::Names;

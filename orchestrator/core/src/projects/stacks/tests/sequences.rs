@@ -177,8 +177,15 @@ impl Model {
             );
         }
         let is_deleting = self.world.bench.state.volumes_being_deleted(SHOP).count() > 0;
+        let meets_job = line.subcommand == Subcommand::Up
+            && self
+                .world
+                .bench
+                .state
+                .tasks()
+                .any(|task| task.runs_once && task.is_wanted() && task.occupies_node());
         match self.world.submit(submission) {
-            Err(ControlError::OutOfSequence) if is_deleting => {}
+            Err(ControlError::OutOfSequence) if is_deleting || meets_job => {}
             accepted => drop(self.commands.insert(accepted.unwrap(), expected)),
         }
     }

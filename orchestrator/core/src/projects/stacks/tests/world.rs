@@ -124,7 +124,6 @@ impl World {
             resources: Resources::default(),
             actor: self.actor.clone(),
             origin: Origin::default(),
-            outages: BTreeMap::new(),
         }
     }
 
@@ -145,6 +144,9 @@ impl World {
         });
         let services = BTreeMap::from_iter(planned);
         deployment.services = services.keys().cloned().collect();
+        for name in services.keys() {
+            deployment.variables.entry(name.clone()).or_default();
+        }
         Submission {
             services,
             ..self.request(Operation::Deploy(deployment), dependencies)

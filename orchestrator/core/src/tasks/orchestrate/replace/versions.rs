@@ -28,6 +28,7 @@ pub(in crate::tasks::orchestrate) fn decide(
 ) -> Option<Arc<Task>> {
     let service = pass.service;
     if service.trial.is_some() {
+        cancel_takeovers(tx, service, slot);
         withdraw_from_newer_data(tx, service, id, slot);
         bring_back_stable(tx, service, id, slot);
     }
@@ -72,6 +73,24 @@ fn is_for(request: &Request, stable: &Slot) -> bool {
             .0
             .iter()
             .any(|task| Some(&task.id) == request.old.as_ref())
+}
+
+/// A failed version takes no further slot, even if its task there is prepared already. Only the
+/// late task that the update still waits for does.
+fn cancel_takeovers(tx: &mut Tx<'_>, service: &Service, slot: &mut Slot) {
+    let awaited = service
+        .update_status
+        .as_ref()
+        .and_then(|it| it.awaited_task.as_ref());
+    if service.has_failed_update() && slot.wanted().any(|task| service.is_stable(task)) {
+        slot.stop(tx, DesiredState::Remove, |task| {
+            task.desired == DesiredState::Ready
+                && task.takeover() == Some(Reason::Update)
+                && !task.status.state.is_terminal()
+                && !service.is_stable(task)
+                && Some(&task.id) != awaited
+        });
+    }
 }
 
 /// A version that has failed its update is not restarted beside the stable one. Each of its crashes
@@ -126,11 +145,11 @@ fn withdraw_from_newer_data(tx: &mut Tx<'_>, service: &Service, id: &SlotId, slo
     }
 }
 
-/// After a failed update of a stateless routed service, a slot in which nothing serves gets the
-/// stable version: it is new, or its old task had to stop first.
+/// After a failed update of a stateless service with visitors, a slot in which nothing serves gets
+/// the stable version: it is new, or its old task had to stop first.
 fn bring_back_stable(tx: &mut Tx<'_>, service: &Service, id: &SlotId, slot: &mut Slot) {
     if !service.has_failed_update()
-        || !service.spec.is_routed()
+        || !service.spec.has_visitors()
         || !slot.is_live()
         || slot.is_asleep()
     {

@@ -8,6 +8,7 @@ use orch_project::request::{Deployment, Operation, Verb};
 use crate::args::ResolveImage;
 use crate::commands::compose::plans::Submission;
 use crate::commands::compose::stored::StoredProject;
+use crate::commands::compose::tool::sources::Sources;
 use crate::model::Node;
 use crate::project::Project;
 use crate::stack::Stack;
@@ -16,6 +17,7 @@ use crate::stack::Stack;
 pub struct Draft<'a> {
     pub project: &'a Project,
     pub stack: &'a Stack,
+    pub sources: &'a Sources,
     pub stored: &'a StoredProject,
     /// The services to remove, by their names in the cluster.
     pub orphans: &'a [String],
@@ -36,6 +38,7 @@ impl Draft<'_> {
         deployment.ended_imports.clone_from(self.ended_imports);
         deployment.branch = self.branch.cloned().map(Box::new);
         deployment.settings = self.project.settings();
+        deployment.variables = self.sources.of(self.project, self.stack);
         deployment.home = self.home.map(|node| node.id.clone());
         deployment.chosen_data = self.project.chosen_data();
         if let Some(name) = self.one_off {

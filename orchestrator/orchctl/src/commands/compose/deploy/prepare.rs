@@ -32,6 +32,7 @@ use crate::commands::compose::deployed;
 use crate::commands::compose::images::{self, Images};
 use crate::commands::compose::stored::StoredProject;
 use crate::commands::compose::tool::Tool;
+use crate::commands::compose::tool::sources::Sources;
 use crate::commands::{fail_with, image, warn};
 use crate::model::{Node, Service};
 use crate::output;
@@ -47,6 +48,7 @@ static RUN_SUFFIX: LazyLock<String> =
 pub struct Prepared {
     pub project: Project,
     pub stack: Stack,
+    sources: Sources,
     /// What the cluster had of it before the checks.
     pub stored: StoredProject,
     /// The services to remove because its files do not define them, by their names in the cluster.
@@ -179,6 +181,8 @@ impl<'a> Survey<'a> {
         let draft = Draft {
             project,
             stack: &stack,
+            // The second check has them, and nothing is sent before that.
+            sources: &Sources::default(),
             stored: &self.stored,
             orphans: &self.orphans,
             branch: self.branch.as_ref(),
@@ -217,6 +221,8 @@ impl Prepared {
         purpose: Purpose,
     ) -> Result<Self> {
         let mut tool = Tool::find(flags)?;
+        let reader = (purpose != Purpose::Restart).then(|| tool.clone());
+        let sources = tokio::task::spawn_blocking(|| reader.map(|it| it.sources()).transpose());
         let mut project = load(&mut tool, args)?;
         let selected = project.select(&args.services, !args.start.no_deps)?;
         let mut problems = Problems::default();
@@ -258,6 +264,7 @@ impl Prepared {
             given_paths: GivenPaths::find(&project, &stack, &plan, &deployed, home.as_ref()),
             project,
             stack,
+            sources: sources.await??.unwrap_or_default(),
             stored,
             branch,
             files,
@@ -271,11 +278,8 @@ impl Prepared {
             pushed: images.pushed,
         };
         if purpose != Purpose::Restart {
-            fail_with(
-                check::run(&cluster.client, &prepared.draft())
-                    .await?
-                    .refusals,
-            )?;
+            let checked = check::run(&cluster.client, &prepared.draft()).await?;
+            fail_with(checked.refusals)?;
         }
         Ok(prepared)
     }
@@ -284,6 +288,7 @@ impl Prepared {
         Draft {
             project: &self.project,
             stack: &self.stack,
+            sources: &self.sources,
             stored: &self.stored,
             orphans: &self.orphans,
             branch: self.branch.as_ref(),

@@ -59,7 +59,7 @@ pub async fn run(
     let is_attached = !args.detach && !args.wait;
     let attached = || Attached::new(cluster, &prepared.project, since, args);
     if let Err(mut error) = deployed {
-        if error.is::<plans::Interrupted>() {
+        if error.is::<plans::Interrupted>() || error.is::<plans::GaveWay>() {
             return Err(error);
         }
         let has_logs = is_attached && !error.is::<client::Error>();

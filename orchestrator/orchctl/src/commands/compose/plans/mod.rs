@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use orch_api_types::orch::{PlanAccepted, PlanStatus};
+use orch_project::{Names, hint};
 
 use report::Report;
 pub use submission::Submission;
@@ -26,6 +27,16 @@ const MAX_POLL: Duration = Duration::from_millis(250);
 /// How long no manager may respond, as during an election or a restart.
 pub const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long a deployment waits for the job of an earlier one, unless it has `--wait-timeout`.
+const JOB_TIMEOUT: Duration = Duration::from_mins(15);
+const JOB_POLL: Duration = Duration::from_secs(1);
+
+/// The error of a command whose project belongs to another command now, so that it must advise no
+/// way back.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct GaveWay(String);
+
 /// The error of a command that Ctrl-C has ended.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -44,15 +55,59 @@ pub async fn run(
         }
         let name = &submission.project.name;
         unless_interrupted(&mut interrupts, await_deletion(client, name)).await??;
-        output::diagnostic(&format!(
-            "Project {name} has changed meanwhile: planning again"
-        ));
+        if !unless_interrupted(&mut interrupts, Box::pin(await_jobs(client, &submission))).await?? {
+            output::diagnostic(&format!(
+                "Project {name} has changed meanwhile: planning again"
+            ));
+        }
         submission = unless_interrupted(&mut interrupts, Box::pin(prepare())).await??;
     }
     bail!(
         "other commands keep changing project {}: try again later",
         submission.project.name
     )
+}
+
+/// Waits for the running jobs that a deployment would end. Returns whether there were any.
+async fn await_jobs(client: &Client, submission: &Submission) -> Result<bool> {
+    if submission.specs.is_empty() {
+        return Ok(false);
+    }
+    // If a stale request cannot be tried, the next attempt says why.
+    let running = || async {
+        submission
+            .preview(client)
+            .await
+            .map_or_default(|it| it.awaited_jobs)
+    };
+    let jobs = running().await;
+    if jobs.is_empty() {
+        return Ok(false);
+    }
+    let project = &submission.project;
+    let members = jobs
+        .iter()
+        .filter_map(|name| project.record.services.get(name));
+    let keys = Vec::from_iter(members.map(|member| member.key.as_str())).join(" ");
+    let stop = hint::compose(&project.name, &format!("stop {keys}"));
+    let names = Vec::from_iter(jobs).join(", ");
+    output::diagnostic(&format!(
+        "Waiting for the job {names} of an earlier deployment. To end it, run \"{stop}\""
+    ));
+    let limit = submission
+        .wait_timeout
+        .filter(|it| !it.is_zero())
+        .unwrap_or(JOB_TIMEOUT);
+    if poll_until(JOB_POLL, limit, running, Names::is_empty)
+        .await
+        .is_empty()
+    {
+        return Ok(true);
+    }
+    bail!(GaveWay(format!(
+        "nothing was deployed, because the job {names} of an earlier deployment still runs: try \
+         again later, or run \"{stop}\" first"
+    )))
 }
 
 async fn unless_interrupted<T>(

@@ -9,6 +9,7 @@ use orch_project::Names;
 use orch_project::plan::{Action, Effect, Interruption, Kind, Plan, Step, StepState};
 use orch_project::request::Verb;
 
+use super::GaveWay;
 use super::submission::Submission;
 use crate::client::{Client, LogStream, segment};
 use crate::commands::fail_with;
@@ -29,6 +30,8 @@ pub(super) struct Report<'a> {
     plan: Plan,
     /// The indexes of the waits that were shown, and so get a last line.
     shown_waits: BTreeSet<usize>,
+    /// The lines about waits that a pipe or a file has got. None is repeated there.
+    logged: BTreeSet<String>,
 }
 
 impl<'a> Report<'a> {
@@ -39,6 +42,7 @@ impl<'a> Report<'a> {
             display: Display::new(submission.is_some_and(|it| it.is_quiet)),
             plan: Plan::default(),
             shown_waits: BTreeSet::new(),
+            logged: BTreeSet::new(),
         }
     }
 
@@ -78,10 +82,14 @@ impl<'a> Report<'a> {
                 "" => "volumes",
                 name => name,
             };
-            self.shown_waits.insert(index);
-            lines.entry(name).or_insert(format!("{name}: {message}"));
+            lines.entry(name).or_insert_with(|| {
+                self.shown_waits.insert(index);
+                format!("{name}: {message}")
+            });
         }
-        self.display.lines(&Vec::from_iter(lines.into_values()))?;
+        let mut lines = Vec::from_iter(lines.into_values());
+        lines.retain(|line| output::is_live() || self.logged.insert(line.clone()));
+        self.display.lines(&lines)?;
         Ok(has_changed)
     }
 
@@ -132,6 +140,7 @@ impl<'a> Report<'a> {
                 (_, Effect::Created) => format!("Creating service {name}"),
                 (_, Effect::Started) => format!("Starting service {name}"),
                 (_, Effect::Unchanged) => format!("Service {name} is up to date"),
+                (_, Effect::Changed) => format!("Updating service {name} without a restart"),
                 _ => format!("Updating service {name}"),
             },
             // A finished job gets no baseline, because it is not started.
@@ -248,7 +257,8 @@ impl<'a> Report<'a> {
             } else {
                 "changed"
             };
-            let advice = if is_superseded {
+            // After a failure, a deployment names its way back instead.
+            let advice = if is_superseded || (self.plan.is_deployment() && !failed.is_empty()) {
                 ""
             } else {
                 ". Run the command again to continue"
@@ -256,7 +266,10 @@ impl<'a> Report<'a> {
             errors.push(format!("Not {what}: {}{advice}", skipped.join(", ")));
         }
         errors.extend(self.left_stopped());
-        fail_with(errors)
+        match fail_with(errors) {
+            Err(error) if is_superseded => Err(GaveWay(error.to_string()).into()),
+            outcome => outcome,
+        }
     }
 
     /// Names the services that have stopped for a new network, and have not been deployed.

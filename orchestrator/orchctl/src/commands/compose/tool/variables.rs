@@ -16,7 +16,7 @@ use crate::commands::compose::deploy::env_files::Environments;
 use crate::project::Project;
 
 /// Limit of nested includes. Compose has refused cycles already.
-const MAX_DEPTH: usize = 8;
+pub(super) const MAX_DEPTH: usize = 8;
 const SERVICE: &str = "variables";
 
 /// The values of the variables that are set, by their names.
@@ -24,16 +24,17 @@ type Values = BTreeMap<String, String>;
 
 /// What gives an entry of `include` variables of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Include {
+pub(super) struct Include {
     project_directory: PathBuf,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     env_file: Vec<PathBuf>,
 }
 
 /// A file of the project, with the includes that lead to it, the outermost first.
-struct Loaded {
-    root: Node,
-    includes: Vec<Include>,
+pub(super) struct Loaded {
+    pub path: PathBuf,
+    pub root: Node,
+    pub includes: Vec<Include>,
 }
 
 /// A question to Docker Compose.
@@ -112,7 +113,7 @@ impl Tool {
     }
 
     /// The project's files, except for a default override. A `.env` may name them.
-    fn files(&self) -> Result<Vec<PathBuf>> {
+    pub(super) fn files(&self) -> Result<Vec<PathBuf>> {
         const NAMES: [&str; 2] = ["COMPOSE_FILE", "COMPOSE_PATH_SEPARATOR"];
         if !self.flags.file.is_empty() {
             return Ok(self.flags.file.clone());
@@ -144,7 +145,7 @@ impl Tool {
         )?)
     }
 
-    fn variables_in(
+    pub(super) fn variables_in(
         &self,
         project: &str,
         names: &[&str],
@@ -208,7 +209,12 @@ impl Tool {
 
 /// Adds these files and those that they include. Leaves out what cannot be read, such as paths with
 /// variables: their secrets get the variables of the project itself.
-fn load(files: &[PathBuf], directory: &Path, includes: &[Include], loaded: &mut Vec<Loaded>) {
+pub(super) fn load(
+    files: &[PathBuf],
+    directory: &Path,
+    includes: &[Include],
+    loaded: &mut Vec<Loaded>,
+) {
     let paths = |node: Option<&Node>| {
         let nodes = node
             .into_iter()
@@ -222,7 +228,10 @@ fn load(files: &[PathBuf], directory: &Path, includes: &[Include], loaded: &mut 
     if includes.len() > MAX_DEPTH {
         return;
     }
-    for root in files.iter().filter_map(|file| parse(file)) {
+    for (path, root) in files
+        .iter()
+        .filter_map(|file| Some((file.clone(), parse(file)?)))
+    {
         for entry in root.get("include").into_iter().flat_map(Node::items) {
             let files = paths(entry.get("path").or(Some(entry)));
             let beside_file = || Some(files.first()?.parent()?.to_owned());
@@ -239,13 +248,14 @@ fn load(files: &[PathBuf], directory: &Path, includes: &[Include], loaded: &mut 
             load(&files, &inner, &[includes, &[include]].concat(), loaded);
         }
         loaded.push(Loaded {
+            path,
             root,
             includes: includes.to_vec(),
         });
     }
 }
 
-fn parse(file: &Path) -> Option<Node> {
+pub(super) fn parse(file: &Path) -> Option<Node> {
     let bytes = &crate::input::read_small_file(file).ok()?;
     orch_stack_file::parse(Source { name: "", bytes }).ok()
 }

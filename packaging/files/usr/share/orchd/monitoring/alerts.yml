@@ -35,7 +35,7 @@ groups:
       - alert: OrchdProblem
         expr: |
           max by (job, kind, object) (last_over_time(orchd_problem{
-            kind=~"Unhealthy|WakeRefused|MemoryShortage|NetworkFilling|RestoreFailed|.*BackupFailed|BackupPassedOver|RetentionFailed|VerificationFailed|VolumeUnavailable|.*Recover.*|NodeDiskFull|Token.*|ReceiverFailing"
+            kind=~"Unhealthy|WakeRefused|MemoryShortage|NetworkFilling|DeploymentUnfinished|RestoreFailed|.*BackupFailed|BackupPassedOver|RetentionFailed|VerificationFailed|VolumeUnavailable|.*Recover.*|NodeDiskFull|Token.*|ReceiverFailing"
           }[2m]))
         for: 5m
         labels: {severity: warning}

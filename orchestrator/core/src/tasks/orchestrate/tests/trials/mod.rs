@@ -1,5 +1,7 @@
 //! A Compose service keeps its last good version, whatever is deployed and whatever happens then.
 
+mod answers;
+mod notices;
 mod world;
 
 use proptest::prelude::*;
@@ -37,11 +39,15 @@ fn bad_version_fails_its_update_and_stops_no_good_task() {
             let mut spec = spec(replicas, restart);
             spec.update.as_mut().unwrap().failure_action = action;
             let mut site = Site::new(spec);
-            let before = site.tasks(GOOD);
+            let good = |site: &Site| {
+                let tasks = site.tasks(GOOD).into_iter();
+                Vec::from_iter(tasks.map(|it| (it.id.clone(), it.desired, it.status.state)))
+            };
+            let before = good(&site);
             site.deploy(image);
             site.run_for(320);
             assert_eq!(site.update_state(), Some(end), "{image}");
-            assert_eq!(site.tasks(GOOD), before, "{image}");
+            assert_eq!(good(&site), before, "{image}");
             assert_eq!(
                 site.bench.tasks(&site.id).len(),
                 before.len() + 1,
@@ -116,9 +122,7 @@ fn second_attempt_with_the_same_bad_version_fails_again() {
         let mut site = Site::new(spec(1, RestartCondition::None));
         site.deploy(image);
         site.run_for(320);
-        site.bench
-            .write(|tx| control::start_service(tx, &site.id))
-            .unwrap();
+        site.retry();
         site.run_for(20);
         assert_eq!(
             (site.update_state(), site.serving(GOOD)),
@@ -133,7 +137,8 @@ fn older_version_restarts_only_on_a_volume_that_no_newer_one_has_used() {
     for (volume, image, order, kept) in [
         ("data", "missing", UpdateOrder::StopFirst, 2),
         ("data", "exits", UpdateOrder::StopFirst, 0),
-        ("data", "exits", UpdateOrder::StartFirst, 0),
+        // Replicas that share a volume run beside a newer version anyway.
+        ("data", "exits", UpdateOrder::StartFirst, 2),
         ("data{{.Task.Slot}}", "exits", UpdateOrder::StopFirst, 1),
     ] {
         let mut spec = with_volume(spec(2, RestartCondition::None), volume);
@@ -310,6 +315,9 @@ fn superseded_version_runs_only_until_the_stable_one_serves() {
 enum Event {
     Deploy(&'static str),
     Retry,
+    Start,
+    Restart,
+    ScaleAndBack,
     Reboot,
     Drain(usize),
     Lose(usize),
@@ -321,6 +329,9 @@ fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         3 => prop::sample::select(&BAD[..]).prop_map(Event::Deploy),
         1 => Just(Event::Retry),
+        1 => Just(Event::Start),
+        1 => Just(Event::Restart),
+        1 => Just(Event::ScaleAndBack),
         1 => Just(Event::Reboot),
         1 => (0..2_usize).prop_map(Event::Drain),
         1 => (0..2_usize).prop_map(Event::Lose),
@@ -331,7 +342,21 @@ fn event() -> impl Strategy<Value = Event> {
 fn apply(site: &mut Site, event: &Event) {
     match *event {
         Event::Deploy(image) => site.deploy(image),
-        Event::Retry => site
+        Event::Retry => site.retry(),
+        Event::Restart => {
+            let restarted = site
+                .bench
+                .update(&site.id, |spec| spec.task.force_update += 1);
+            assert!(restarted.is_ok() || site.update_state() == Some(UpdateState::Paused));
+        }
+        Event::ScaleAndBack => {
+            let replicas = site.bench.service(&site.id).spec.replicas().unwrap();
+            for count in [replicas + 1, replicas] {
+                site.bench.scale(&site.id, count);
+                site.run_for(1);
+            }
+        }
+        Event::Start => site
             .bench
             .write(|tx| control::start_service(tx, &site.id))
             .unwrap(),
@@ -362,6 +387,10 @@ proptest! {
     ) {
         let mut site = Site::new(spec(replicas, restart));
         site.deploy("closed");
+        // Only the old version's answer tells errors from a program that always responds so.
+        if events.iter().any(|(event, _)| matches!(event, Event::Deploy("errors"))) {
+            site.run_for(0);
+        }
         for (event, seconds) in &events {
             apply(&mut site, event);
             site.run_for(*seconds);

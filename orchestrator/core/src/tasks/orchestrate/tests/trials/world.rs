@@ -5,6 +5,9 @@ use std::sync::Arc;
 use orch_project::labels::{NAMESPACE, PROJECT};
 
 use crate::base::ids::ServiceId;
+use crate::cluster::dispatch::probes::{awaited, survey};
+use crate::control;
+use crate::objects::answer::Answer;
 use crate::objects::options::placement::FAILOVER;
 use crate::objects::service::{ServiceMode, UpdateConfig, UpdateOrder, UpdateState};
 use crate::objects::task::{ContainerStatus, RestartCondition};
@@ -15,11 +18,13 @@ use crate::tasks::task_state::{DesiredState, TaskState};
 use crate::testing::fixture::{Bench, with_labels};
 
 pub(super) const GOOD: &str = "good";
-pub(super) const BAD: [&str; 6] = [
+pub(super) const BAD: [&str; 8] = [
     "exits",
     "finishes",
     "exits-later",
     "closed",
+    "hangs",
+    "errors",
     "unhealthy",
     "missing",
 ];
@@ -52,6 +57,17 @@ pub(super) fn spec(replicas: u64, restart: RestartCondition) -> ServiceSpec {
     spec
 }
 
+/// What the ports of a running task do.
+fn answer_of(task: &Task) -> Answer {
+    match task.spec.container.image.as_str() {
+        "closed" | "slow" => Answer::Refused,
+        "hangs" => Answer::Accepted,
+        "grpc" => Answer::NotHttp,
+        "errors" => Answer::ServerError,
+        _ => Answer::Response,
+    }
+}
+
 impl Site {
     pub(super) fn new(spec: ServiceSpec) -> Self {
         let (bench, id) = Bench::running(spec);
@@ -67,6 +83,16 @@ impl Site {
     pub(super) fn deploy(&mut self, image: &str) {
         let change = |spec: &mut ServiceSpec| spec.task.container.image = image.to_owned();
         self.bench.update(&self.id, change).unwrap();
+    }
+
+    /// As `up` does with an unchanged file.
+    pub(super) fn retry(&mut self) {
+        let mut service = self.bench.service(&self.id);
+        let retried = self.bench.write(|tx| {
+            control::resume_update(tx, &mut service);
+            control::start_service(tx, &service.id)
+        });
+        retried.unwrap();
     }
 
     pub(super) fn update_state(&self) -> Option<UpdateState> {
@@ -133,10 +159,26 @@ impl Site {
             .is_some()
     }
 
+    /// The first port of a starting task that does not answer as it must.
+    fn closed_port(&self, task: &Task) -> Option<u16> {
+        let awaited = awaited(&self.bench.state, task)?;
+        awaited.ports.into_iter().find(|port| {
+            let demand = awaited.demands.0.get(port);
+            answer_of(task) < demand.map_or(Answer::Accepted, |demand| demand.answer)
+        })
+    }
+
     fn next_status(&self, task: &Task) -> Option<Task> {
         let node = self.bench.state.node(task.node.as_ref()?)?;
         if !node.may_serve() || !task.occupies_node() {
             return None;
+        }
+        if let Some(survey) = survey(&self.bench.state, task)
+            && task.status.answers.is_none()
+        {
+            let (mut task, answer) = (task.clone(), answer_of(task));
+            task.status.answers = Some(survey.ports.keys().map(|port| (*port, answer)).collect());
+            return Some(task);
         }
         let (age, mut container) = (
             self.bench.now.since(task.status.since),
@@ -153,8 +195,8 @@ impl Site {
             (_, "finishes") => TaskState::Complete,
             (_, "exits-later") if task.is_serving() && age >= 3 * SECOND => TaskState::Failed,
             (_, "slow") if age >= 400 * SECOND => TaskState::Running,
-            (_, "closed" | "slow") => {
-                container.closed_port = Some(80);
+            _ if let Some(port) = self.closed_port(task) => {
+                (container.closed_port, container.port_answer) = (Some(port), answer_of(task));
                 TaskState::Starting
             }
             (_, "unhealthy") => {

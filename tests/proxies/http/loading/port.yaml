@@ -1,0 +1,3 @@
+services:
+  web:
+    ports: ["${PORT}:3000"]
