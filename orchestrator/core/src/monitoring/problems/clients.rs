@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::service::{LISTEN_TIMEOUT, active_tasks, live_tasks, of_service};
+use super::service::{active_tasks, is_late, live_tasks, of_service};
 use super::{Kind, Problem};
 use crate::base::time::Timestamp;
 use crate::monitoring::health::Health;
@@ -140,7 +140,7 @@ impl<'a> Clients<'a> {
         if task.running_since.is_none() {
             return task.closed_port() == Some(port)
                 && task.port_answer() == Answer::Refused
-                && self.now.since(task.status.since) >= LISTEN_TIMEOUT;
+                && is_late(self.state, task, self.now);
         }
         // Many programs listen only on IPv4, and their clients fall back to it.
         let mut targets = task.attachments.iter().filter_map(|attachment| {

@@ -21,7 +21,7 @@ use crate::volumes::volume_lifecycle::{backup_deadline, describe_passed_over, re
 /// How long a task may take to come up. Large images and migrations need minutes.
 const START_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a new task may take to answer on a port before that is shown.
-pub(super) const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Tasks that keep ending within this time serve nobody.
 const BRIEF_UPTIME: Duration = Duration::from_secs(7);
 /// How long the loss of an automatic recovery counts as a problem.
@@ -55,12 +55,24 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
     found.map(|problem| problem.of(service)).collect()
 }
 
+/// Whether a starting task should answer by now. The time of predecessors that never did counts
+/// too, or a series of bad deployments would hide an outage.
+pub(super) fn is_late(state: &State, task: &Task, now: Timestamp) -> bool {
+    let (mut since, mut newer) = (task.status.since, task);
+    while let Some(id) = newer.replaces.as_ref().and_then(|it| it.task.as_ref())
+        && let Some(old) = state.task(id).filter(|it| it.running_since.is_none())
+    {
+        (since, newer) = (since.min(old.meta.created_at), old);
+    }
+    now.since(since) >= LISTEN_TIMEOUT
+}
+
 /// Its tasks listen, but none has passed its probe. They get the clients all the same.
 fn gives_no_answer(state: &State, service: &Service, now: Timestamp) -> Option<Problem> {
     let is_silent =
         |task: &Task| task.closed_port().is_some() && task.port_answer() > Answer::Refused;
     let mut tasks = active_tasks(state, service);
-    let task = tasks.find(|it| is_silent(it) && now.since(it.status.since) >= LISTEN_TIMEOUT)?;
+    let task = tasks.find(|it| is_silent(it) && is_late(state, it, now))?;
     let detail = format!(
         "port {} has {}",
         task.closed_port()?,
