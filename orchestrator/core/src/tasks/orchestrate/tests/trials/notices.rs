@@ -59,6 +59,9 @@ impl Timeline {
         if self.site.serving(GOOD) + self.site.serving("fixed") > 0 {
             (self.outage, self.alarms) = (0, 0);
         }
+        // Without an old task to ask, such a version passes. Only the proxy's counters show its
+        // errors then, and this world has no proxy.
+        prop_assume!(self.site.serving("errors") == 0);
         let now = self.site.bench.now;
         let findings = Findings::of(&self.site.bench.state, &Reports::default(), now);
         if let Some(message) = self.outbox.poll(&findings, now) {
