@@ -35,10 +35,17 @@ pub fn of_service(state: &State, service: &Service, now: Timestamp) -> Vec<Probl
     let name = &service.spec.name;
     let is_unhealthy = active_tasks(state, service).any(fails_its_check);
     let switch = switches(state, service).find_map(|claim| describe_switch(state, claim));
+    let down = never_stays_up(state, service, now).or_else(|| of_condition(state, service));
+    // The failed version may have been silent for a while before it ended.
+    let down = down.map(|problem| {
+        if problem.key.kind == Kind::ServiceDown && service.has_failed_update() {
+            problem.after_half_a_minute()
+        } else {
+            problem
+        }
+    });
     let found = [
-        never_stays_up(state, service, now)
-            .or_else(|| of_condition(state, service))
-            .or_else(|| gives_no_answer(state, service, now))
+        down.or_else(|| gives_no_answer(state, service, now))
             .or_else(|| stuck_task(state, service, now)),
         updates::paused(state, service),
         updates::rolled_back(service, now),
