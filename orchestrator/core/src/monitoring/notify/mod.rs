@@ -171,9 +171,9 @@ impl Outbox {
             times.filter(|at| !has_passed(span, **at, now)).count()
         };
         let is_critical = |alert: &Alert| alert.problem.key.kind.severity() == Severity::Critical;
-        let mut news = message.started.iter().chain(&message.resolved);
+        let mut changed = message.started.iter().chain(&message.resolved);
         sent_within(RATE_WINDOW) < RATE
-            || (news.any(is_critical) && sent_within(CRITICAL_PAUSE) == 0)
+            || (changed.any(is_critical) && sent_within(CRITICAL_PAUSE) == 0)
     }
 
     /// Notes which problems go on. An outage does so in any of its forms, and until its service has
